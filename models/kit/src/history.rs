@@ -36,17 +36,20 @@
 //! is written to a key at most once, and the initial value never; anything else is [`UnsupportedHistory`].
 //!
 //! # Verdicts
-//! Searches have a budget. A completed search returns [`Verdict::Holds`] or [`Verdict::Violated`], and one that runs
-//! out of budget [`Verdict::Undecided`]. A [`Violation`] is a small set of calls that violate the guarantee by
-//! themselves. Calls cannot simply be removed to find it: without a write, a read of its value would be a new
-//! violation. So in checks that explain all outcomes, calls are *forgotten* instead: whether they took effect, and
-//! their outcomes, are treated as unknown. If the remaining calls still cannot be explained, no effect of the forgotten
-//! ones can explain them. For causality and sessions, a write is removed together with its reads.
+//! Searches have a budget. A completed search returns [`Verdict::Holds`] or [`Verdict::Violated`], and one
+//! that runs out of budget [`Verdict::Undecided`]. A [`Violation`] is a small set of calls that violate the
+//! guarantee by themselves. We cannot find it by simply removing calls, because removing a write would turn a
+//! read of its value into a new violation. So the checks that search for an order *forget* calls instead:
+//! they treat both a call's outcome and whether it took effect as unknown. If the remaining calls still
+//! cannot be explained, they are a violation whatever the forgotten ones did. The checks of causality and
+//! sessions remove a write together with its reads.
 //!
 //! # Calls of unknown outcome
-//! They do not double the work each. Equal calls are counted instead of distinguished. If a set of them was sufficient,
-//! larger sets are not tried. Calls that cannot affect any known outcome are ignored ([`SearchHints`]). Lists and
-//! queues can still need many, if no read shows the order in which they took effect; hence the budget.
+//! Each such call may or may not have taken effect, which could double the work. Three rules usually prevent
+//! that. Equal calls are counted instead of distinguished. If some set of them was sufficient, larger sets
+//! are not tried. And calls that cannot affect any known outcome are ignored ([`SearchHints`]). Lists and
+//! queues can still be expensive if no read shows the order in which such calls took effect, which is why
+//! searches have a budget.
 //!
 //! # Your own objects
 //! Implement [`Sequential`]: the state of the object, and the effect of an operation. The provided methods are optional

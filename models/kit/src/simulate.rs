@@ -1,5 +1,6 @@
-//! Deterministic simulation with fault injection: long runs in virtual time, each reproducible from its seed. First
-//! faults of every kind are injected, then none. Every property must hold throughout, and the protocol must heal.
+//! Deterministic simulation with fault injection: long runs in virtual time, each reproducible from its seed.
+//! A run first injects faults of every kind, and then stops injecting them. Every property must hold
+//! throughout, and in the second phase the protocol must *heal*, that is, recover and answer all requests.
 //!
 //! A simulation runs the same world that exhaustive search explores. A run is a list of
 //! [`Action`](crate::world::Action)s, so its trace can be replayed, minimised and drawn like any other.
@@ -18,13 +19,14 @@
 //! down](FaultModel::lost_max) from some moment of a run on.
 //!
 //! # Differences from a search
-//! - Crash and restart are one action of the world, so the simulator adds the downtime: until the node is up, messages
-//!   to it are lost and its timers wait.
-//! - The network is a set, so the simulator counts the copies of a message. Every arrival but the last is a
-//!   `Duplicate`, and a message without remaining copies is a `Drop`.
+//! - In a world, crash and restart are one action, so the simulator adds the downtime. Until the node is up,
+//!   messages to it are lost and its timers wait.
+//! - A world's network is a set, so the simulator counts the copies of each message itself. Every arrival but
+//!   the last is a `Duplicate`, and losing the last copy is a `Drop`.
 //! - No reductions apply, because a long run never visits a state twice.
-//! - When the faults end, everything in flight, pending or set becomes due soon. So the trace up to that moment
-//!   reproduces a failure to heal.
+//! - When the faults end, the simulator discards its schedule and reschedules every message in flight,
+//!   pending write and timer from the world alone. So the trace up to that moment is enough to reproduce a
+//!   failure to heal.
 
 // | file | concern |
 // |---|---|
@@ -90,8 +92,8 @@ pub const CANARY: &str = "canary: this never happens";
 
 /// A protocol that can be simulated.
 ///
-/// [`Environment::exceeded_bound`](crate::spec::Environment::exceeded_bound) must not bound what is sampled: only its
-/// length bounds a simulation.
+/// [`Environment::exceeded_bound`](crate::spec::Environment::exceeded_bound) must return `None` in a
+/// simulation, where a withheld action is a failure. A simulation is bounded only by its number of events.
 ///
 /// Trace files hold the whole spec, so that a replay runs under the same parameters.
 pub trait Simulated: Spec + Data {
@@ -154,7 +156,8 @@ pub trait Simulated: Spec + Data {
         u64::MAX
     }
 
-    /// A limit on the average time between two requests, for features that meet only under load. Each run draws its own.
+    /// An upper limit on the average time between two requests, for features that are only used together
+    /// under load. Each run picks its own average at random, which is then capped at this limit.
     fn longest_request_interval(&self) -> Duration {
         Duration::MAX
     }

@@ -67,7 +67,8 @@ pub const REPLICAS_AGREE: &str = "replicas agree, and none halts";
 /// Property: equal states and inputs give equal states and responses. A clock, a random number or the order of a `HashMap`
 /// violates it, and would make replicas diverge.
 pub const DETERMINISTIC: &str = "the state machine is deterministic";
-/// Property of [`check`]: the search is not vacuous.
+/// A `sometimes` property that [`check`] adds, so that a model whose clients never reach the state machine
+/// fails as vacuous.
 const SERVED: &str = "a call reaches the service";
 
 /// Explores every state of `model` within `scope`.
@@ -184,16 +185,19 @@ fn explore_all(spec: &ModelSpec, engine: fn(ModelSpec) -> Report) -> Report {
     let Definition { determinism, code, has_served, .. } = &*spec.definition;
     determinism.retain();
     let mut report = search();
-    // The second search meets the divergent transition as a violation, and finds a shortest trace to it.
+    // If repeating the saved transitions reveals nondeterminism, search again. The offending transitions are
+    // now marked, so the second search reports a violation with a shortest trace to one of them.
     if report.violation.is_none() && !determinism.repeat_retained(*code) {
         report = search();
-        // The verdict stands even if that search takes other paths.
+        // The state machine is nondeterministic, so the second search may never reach those transitions. Fail
+        // the property anyway.
         for property in report.properties.iter_mut().filter(|property| property.name == DETERMINISTIC) {
             property.holds = false;
         }
     }
     let holds = has_served.load(Ordering::Relaxed);
-    // The verdict names the first property that fails, and without a call no other `sometimes` has a chance.
+    // Put `SERVED` first, because the verdict names the first property that fails. If no call reached the
+    // service, that is also why the other `sometimes` properties were not reached.
     report
         .properties
         .insert(0, PropertyReport { name: SERVED, kind: Kind::Sometimes, holds, premise_met: None });

@@ -1,4 +1,5 @@
-//! The reads and writes of a history in which every value is written once, each read linked to its write.
+//! Extracts the *accesses* (reads and writes) of a history in which each value is written at most once per
+//! key, and links each read to the write that it saw. The causal and session checks work on these.
 
 use super::call::{Client, Key};
 use super::linearizable::HistoryOf;
@@ -19,7 +20,8 @@ pub(super) struct Accessed {
     /// The position among the calls of its client, from 1.
     pub(super) place: u32,
     pub(super) role: Role,
-    /// Whether the access is known to have taken effect before its client's next call.
+    /// Whether the call returned, so that it took effect before its client's next call. False for a write of
+    /// unknown outcome.
     pub(super) certain: bool,
 }
 
@@ -35,7 +37,7 @@ pub(super) enum Role {
 pub(super) enum Source {
     /// It is the initial value.
     Initial,
-    /// This access wrote it.
+    /// The write with this index in `Accesses::all` wrote it.
     Write(usize),
     /// No call wrote it.
     ThinAir,
@@ -91,7 +93,8 @@ pub(super) fn accesses<S: Sequential>(
     Ok(link_reads(found, &initial, &writers, clients.len()))
 }
 
-/// Links reads with writes, and omits the writes that may not have taken effect.
+/// Links each read to the write whose value it returned. Drops the writes of unknown outcome that nobody
+/// read, because they may never have taken effect.
 fn link_reads<T: Clone + Eq + std::hash::Hash>(
     found: Vec<(Accessed, Option<T>)>,
     initial: &T,
@@ -124,7 +127,8 @@ fn link_reads<T: Clone + Eq + std::hash::Hash>(
 }
 
 impl Accesses {
-    /// Only the accesses in `keep`, which is ascending, and the writes that they read.
+    /// A copy with only the accesses whose indices are in `keep`, plus the writes that they read. Accesses
+    /// and clients are renumbered.
     pub(super) fn restricted_to(&self, keep: &[usize]) -> Self {
         let sources = keep.iter().filter_map(|at| self.source(*at));
         let mut kept: Vec<usize> = keep.iter().copied().chain(sources).collect();
@@ -152,7 +156,7 @@ impl Accesses {
         accesses
     }
 
-    /// The write whose value an access reads.
+    /// If access `at` is a read, the index of the write whose value it returned.
     fn source(&self, at: usize) -> Option<usize> {
         match self.all.get(at)?.role {
             Role::Read(Source::Write(write)) => Some(write),
@@ -160,8 +164,9 @@ impl Accesses {
         }
     }
 
-    /// The violation shown by the accesses `shown`, reduced while the remaining ones are still `broken`. A write is
-    /// removed together with its reads, since these would otherwise read a value that no call wrote.
+    /// Builds a `Violation` from the accesses in `shown`, after removing as many as possible while `broken`
+    /// still reports a violation for the rest. A write stays as long as one of its reads does, because that
+    /// read would otherwise return a value that no call wrote.
     pub(super) fn violation(
         &self,
         reason: &'static str,
@@ -184,10 +189,11 @@ impl Accesses {
     }
 }
 
-/// The largest violation that is reduced, in calls.
+/// Violations with more calls than this are reported without shrinking.
 const SHRUNK_MAX: usize = 1_024;
 
-/// The edges of a graph, by their start: each with its end, and the access that causes it.
+/// The adjacency lists of a graph. `edges[from]` holds pairs of a target node and an optional index that
+/// identifies the reason for the edge.
 pub(super) type Edges = Vec<Vec<(usize, Option<usize>)>>;
 
 /// The strongly connected components with more than one node (Tarjan 1972).
@@ -234,8 +240,8 @@ pub(super) fn strongly_connected_components(edges: &Edges) -> Vec<Vec<usize>> {
     knots
 }
 
-/// A cycle through `one` and `other`, inside a strongly connected component: the start, the end and the cause of each
-/// edge.
+/// Finds a cycle through the nodes `one` and `other` within `knot`, a strongly connected component. Returns
+/// its edges as `(from, to, reason)`.
 pub(super) fn cycle(
     edges: &Edges,
     knot: &[usize],

@@ -1,9 +1,10 @@
 //! Checks causal consistency of registers whose values are each written once (Bouajjani, Enea, Guerraoui and Hamza
 //! 2017).
 //!
-//! The causal order `co` is the transitive closure of two relations: a write is before the reads of its value, and a
-//! call is before the next call of its client. The past of a call is stored as one number for each client, so the check
-//! costs calls times clients.
+//! The causal order `co` is the transitive closure of two relations: a write is before the reads of its
+//! value, and a call is before the next call of its client. We store the causal past of each call as a vector
+//! clock, with one entry per client, so the cost is proportional to the number of calls times the number of
+//! clients.
 
 use super::accesses::{Accesses, Edges, Role, Source, accesses, cycle, strongly_connected_components};
 use super::linearizable::HistoryOf;
@@ -29,7 +30,7 @@ const INITIAL: &str = "the read returns the initial value, although a write was 
 const STALE: &str = "the read returns an overwritten value: a later write was already before the read:";
 const CONFLICT: &str = "these reads contradict each other on the order of the writes:";
 
-/// The most numbers that are stored, of four bytes each.
+/// The maximum total number of vector clock entries, of four bytes each. A larger history is `Undecided`.
 const CELLS_MAX: usize = 1 << 28;
 
 /// Checks causal consistency. A write of unknown outcome counts if its value was read; it is not before the next call
@@ -57,12 +58,14 @@ pub fn causal<S: Sequential>(
 struct HappensBefore<'a> {
     found: &'a Accesses,
     clients: usize,
-    /// For each access and each client, the position of the client's last certain access that is before this access or
-    /// is it.
+    /// One vector clock per access, stored row by row. `before[at * clients + client]` is the position
+    /// (`Accessed::place`) of the last completed access of `client` that is causally before access `at`, or
+    /// is `at` itself.
     before: Vec<u32>,
-    /// Whether the causal past of an access is known. It is not for accesses in a cycle or after one.
+    /// Whether the vector clock of each access could be computed. It cannot for accesses that are in a causal
+    /// cycle or after one.
     known: Vec<bool>,
-    /// The certain writes of a client to a key, in order.
+    /// For each `(client, key)`, that client's completed writes to the key, in order.
     writes: Map<(usize, usize), Vec<usize>>,
     /// The writes of unknown outcome to a key.
     uncertain: Map<usize, Vec<usize>>,
@@ -96,7 +99,7 @@ impl<'a> HappensBefore<'a> {
         Some(past)
     }
 
-    /// Adds an access to the indices above.
+    /// Adds access `at` to `writes`, `uncertain` or `readers`, as appropriate.
     fn index_access(&mut self, at: usize) {
         let access = &self.found.all[at];
         match access.role {
@@ -114,7 +117,8 @@ impl<'a> HappensBefore<'a> {
         }
     }
 
-    /// Computes the past of each access from those directly before it, in topological order.
+    /// Computes the vector clock of each access by merging those of its direct predecessors, in topological
+    /// order.
     fn propagate(&mut self) {
         let edges = direct_order(self.found);
         let mut waiting = vec![0_usize; edges.len()];
@@ -139,7 +143,8 @@ impl<'a> HappensBefore<'a> {
         }
     }
 
-    /// Whether a write is before an access, or is it.
+    /// Whether `write` is causally before access `at`, or is the same access. A write of unknown outcome has
+    /// no entry in the vector clocks, so it counts as before `at` if one of its reads is.
     fn is_before(&self, write: usize, at: usize) -> bool {
         let reaches = |one: usize| {
             let access = &self.found.all[one];
@@ -153,7 +158,8 @@ impl<'a> HappensBefore<'a> {
         }
     }
 
-    /// The last write of each client to a key that is before an access, and the writes of unknown outcome before it.
+    /// The writes to `key` that a read at `at` must take into account: each client's last completed write
+    /// that is causally before `at`, and all writes of unknown outcome that are.
     fn last_writes(&self, key: usize, at: usize) -> impl Iterator<Item = usize> {
         let last = move |client| {
             let writes = self.writes.get(&(client, key))?;
@@ -209,7 +215,8 @@ impl<'a> HappensBefore<'a> {
         }
     }
 
-    /// The accesses that show why a write is before an access: the reads in between, each with the write that it reads.
+    /// The accesses that prove that `write` is causally before `at`: these two, and the reads that carry the
+    /// dependency from client to client, each with the write that it read.
     fn chain(&self, write: usize, at: usize) -> Vec<usize> {
         let (mut at, mut chain) = (at, vec![write, at]);
         loop {
@@ -218,8 +225,8 @@ impl<'a> HappensBefore<'a> {
             {
                 return chain;
             }
-            // The first access of this client that the write is before. It is a read, or `at` itself if that is a
-            // write.
+            // Find where this client first came to depend on `write`. That must be a read of another write,
+            // so we continue backwards from that write. We stop if it is not a read.
             let session = &self.found.sessions[access.client];
             let earlier = session.iter().copied().find(|other| {
                 let other_access = &self.found.all[*other];

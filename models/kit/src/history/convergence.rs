@@ -54,7 +54,8 @@ fn converges<S: Sequential>(spec: &S, key: Key, tasks: &[TaskOf<'_, S>], quiet: 
         return Verdict::Violated(Violation { reason: DIFFERENT, calls, stuck: None, minimal: true });
     }
     let is_update = |task: &&TaskOf<'_, S>| {
-        // A call that is known to have changed nothing, such as a failed swap, is no update.
+        // A call that is known to have changed nothing, such as a failed compare-and-swap, does not count as
+        // an update.
         !spec.is_read(task.operation, task.outcome)
     };
     let mut wanted: Vec<TaskOf<'_, S>> =

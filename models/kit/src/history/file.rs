@@ -189,8 +189,8 @@ impl<O: Serialize, R: Serialize> History<O, R> {
             to.write_all(&text)
         };
         put(&|text| serde_json::to_writer(text, &Header { quorate_history: VERSION }))?;
-        // Each call is followed by its answer. Clients are not ordered by time, but readers only need the order of each
-        // client.
+        // Write each answer directly after its call. The lines are then not sorted by time, but `read` only
+        // needs the events of each client to be in order.
         for call in self.calls() {
             let line = |at| Line::<&O, &R> {
                 client: call.client,

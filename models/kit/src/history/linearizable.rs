@@ -12,10 +12,11 @@ use crate::hash::Map;
 
 /// The default budget of a search: the number of configurations that it tries for one object.
 pub const BUDGET: u64 = 10_000_000;
-/// The budget for testing one smaller explanation, and for all of them together.
+/// When we shrink a violation, the search budget for testing one candidate set of calls. `BUDGET_EXPLANATION`
+/// limits all candidates together.
 const BUDGET_SMALLER: u64 = 50_000;
 const BUDGET_EXPLANATION: u64 = 5_000_000;
-/// The number of calls before a violation that are first tried as its explanation.
+/// `smallest_window` first tries to reproduce a violation with only this many of the calls before it.
 const WINDOW: usize = 8;
 
 const BECAUSE: &str =
@@ -65,7 +66,7 @@ pub(super) fn by_key<O, R>(history: &History<O, R>) -> Option<Vec<(Key, Vec<u32>
     Some(objects)
 }
 
-/// Converts a call of the history to a task.
+/// Converts call number `at` of the history into a `Task`, the input of the search (see `search.rs`).
 pub(super) fn task<S: Sequential>(history: &HistoryOf<S>, at: u32) -> Option<TaskOf<'_, S>> {
     history.calls().get(at as usize).map(|call: &Call<_, _>| Task {
         call: at,
@@ -81,19 +82,19 @@ pub(super) fn task<S: Sequential>(history: &HistoryOf<S>, at: u32) -> Option<Tas
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Decision {
     Explained,
-    /// No order explains them. The cause is these calls, or they are part of it.
+    /// No order explains the outcomes. `calls` is a starting point for finding the calls responsible.
     Unexplained {
         calls: Cause,
     },
     OutOfBudget,
 }
 
-/// What is known about the cause.
+/// What a failed check knows about which calls cause the violation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
     /// These calls cannot be explained by themselves.
     Calls(Vec<u32>),
-    /// The search could not place this call.
+    /// The search got no further than this call: it found no order that includes it.
     Stuck(u32),
 }
 
@@ -111,7 +112,7 @@ pub(super) fn decide<S: Sequential>(spec: &S, tasks: &[TaskOf<'_, S>], budget: &
     }
 }
 
-/// Finds a small set of calls that explains why `tasks` cannot be ordered.
+/// Shrinks a violation to a small set of calls that cannot be ordered by themselves (see `shrink.rs`).
 pub(super) fn explanation<S: Sequential>(
     spec: &S,
     tasks: &[TaskOf<'_, S>],
@@ -124,7 +125,8 @@ pub(super) fn explanation<S: Sequential>(
         let granted = left.get().min(BUDGET_SMALLER);
         let mut budget = granted;
         let decision = decide(spec, &fewer, &mut budget);
-        // Copying the tasks counts against the budget too.
+        // Charge the configurations searched, plus a cost for building `fewer`. Otherwise many cheap tests of
+        // a long history would never use up the budget.
         left.set(left.get().saturating_sub(granted - budget + fewer.len() as u64 / 8 + 1));
         match decision {
             Decision::Explained => Some(true),
@@ -151,8 +153,9 @@ fn returned_calls<S: Sequential>(tasks: &[TaskOf<'_, S>]) -> Vec<u32> {
     tasks.iter().filter(|task| task.returned.is_some()).map(|task| task.call).collect()
 }
 
-/// The calls that returned last before the `stuck` one, with those open at the time: the smallest window of them that
-/// cannot be explained. Each attempt doubles the window.
+/// Finds a small set of calls around `stuck` that already cannot be ordered. It consists of the calls in
+/// progress when `stuck` returned, and a window of those that returned last up to then. The window doubles
+/// until the violation shows.
 fn smallest_window<S: Sequential>(
     tasks: &[TaskOf<'_, S>],
     stuck: u32,
@@ -175,8 +178,8 @@ fn smallest_window<S: Sequential>(
     }
 }
 
-/// Forgets the outcomes of all tasks except `calls`. Tasks called after the last of these returned are removed, since
-/// they cannot affect them.
+/// Makes all tasks except `calls` optional and their outcomes unknown (see `shrink.rs`). Tasks that were
+/// called after the last of `calls` returned cannot affect them, so they are removed.
 fn forget_all_but<'a, S: Sequential>(tasks: &[TaskOf<'a, S>], calls: &[u32]) -> Vec<TaskOf<'a, S>> {
     let mut sorted = calls.to_vec();
     sorted.sort_unstable();

@@ -1,22 +1,25 @@
 //! Searches for an order of operations that explains their outcomes: the algorithm of Wing and Gong 1993 with the
 //! just-in-time linearization of Lowe 2017.
 //!
-//! The search processes returns in order. Before each return, open operations take effect in any order, and the
-//! returning one must be among them. Any operation can be delayed until just before the next return without losing an
-//! order. So a configuration consists of the state and the set of *open* operations that took effect. Operations that
-//! returned are forgotten, and no configuration is tried twice. The search fails when no configuration is left, so the
-//! calls after a violation cost nothing.
+//! The search goes through the returns in time order. An operation is *open* between its call and its return.
+//! Before each return, some open operations take effect in any order, and the returning one must be among
+//! them unless it already has. Nothing is lost by delaying each operation until just before the next return.
+//! So a *configuration* (a node of the search) only needs the object's state and the set of open operations
+//! that have taken effect. Operations that have returned are forgotten, and no configuration is tried twice.
+//! The search fails when no configuration is left, so the calls after a violation cost nothing.
 //!
 //! Three rules keep the search small:
-//! - A read that matches the state takes effect at once. It changes nothing, so any order in which it takes effect
-//!   later also works with it now. A write of the current value is not a read: later it might change the state.
-//! - Operations of unknown outcome are counted by kind, because equal operations have equal effects. One whose effect
-//!   the next one would overwrite is not used.
-//! - Of two configurations that differ only in the used operations of unknown outcome, the one that used fewer can do
-//!   all that the other can, since it need not use them. Operations that cannot affect any known outcome are ignored.
+//! - A read that matches the current state takes effect immediately. It changes nothing, so any order in
+//!   which it takes effect later also works with it now. This does not apply to a write of the current value,
+//!   because later it might change the state.
+//! - Equal operations of unknown outcome are interchangeable, so we group them into *kinds* and only count
+//!   how many of each kind we have used. We don't use one if the next would overwrite its effect.
+//! - If two configurations differ only in how many operations of unknown outcome they have used, the one that
+//!   used fewer can do everything that the other can. Operations that cannot affect any known outcome are
+//!   ignored.
 //!
-//! So unknown writes do not double the work each. A register has at most as many configurations at one return as it has
-//! values times sets of open calls, however many unknown writes there are.
+//! So a write of unknown outcome does not double the work. At each return, a register has at most one
+//! configuration per value and set of open calls, however many such writes there are.
 
 use smallvec::SmallVec;
 
@@ -32,7 +35,8 @@ pub(super) struct Task<'a, O, R> {
     pub(super) called: u64,
     /// The latest time at which it can take effect; `None` if it may take effect at any time, or never.
     pub(super) returned: Option<u64>,
-    /// Whether it may have had no effect, although it returned.
+    /// Whether it may have had no effect, although it returned. Set for the calls that shrinking has
+    /// forgotten (see `shrink.rs`).
     pub(super) optional: bool,
     pub(super) operation: &'a O,
     /// The outcome, if known.
@@ -82,25 +86,30 @@ pub(super) fn search<S: Sequential>(spec: &S, tasks: &[TaskOf<'_, S>], budget: &
     }
 }
 
-/// The most entries of `Plan::open`, of four bytes each.
+/// The maximum length of `Plan::open`, whose entries take four bytes each. A larger history is reported as
+/// out of budget.
 const OPEN_MAX: usize = 1 << 26;
 
-/// A set of slots. An operation has a slot from its call to its return.
+/// A bit set of open operations. Each operation holds one bit position, its *slot*, from its call to its
+/// return. The slot is then reused.
 type Slots = SmallVec<[u64; 2]>;
 
 /// The tasks, prepared for the search.
 struct Plan<'a, O, R> {
     /// The tasks that returned, in the order of their returns.
     returns: Vec<PreparedTask<'a, O, R>>,
-    /// The index after the last task that certainly took effect.
+    /// The index in `returns` after the last task that certainly took effect. The search succeeds once it
+    /// gets there.
     end: usize,
-    /// For each return, the start of its operations in `open`: those that are open just before it.
+    /// The operations that are open just before return `i` are `open[starts[i]..starts[i + 1]]`.
     starts: Vec<u32>,
-    /// Indices in `returns`. For each return, the returning operation is first.
+    /// For each return in turn, the indices in `returns` of the operations that are open just before it. The
+    /// returning operation comes first.
     open: Vec<u32>,
     /// The number of slots.
     slots: usize,
-    /// The kinds of operations of unknown outcome, by their first call.
+    /// The operations of unknown outcome, grouped into kinds and sorted by the time of each kind's first
+    /// call.
     kinds: Vec<Kind<'a, O>>,
 }
 
@@ -110,7 +119,7 @@ struct PreparedTask<'a, O, R> {
     is_read: bool,
 }
 
-/// Equal operations of unknown outcome.
+/// A group of operations of unknown outcome that are interchangeable in any order.
 struct Kind<'a, O> {
     operation: &'a O,
     /// The time of each call, ascending.
@@ -180,8 +189,8 @@ fn kinds<'a, O: Eq + std::hash::Hash, R>(
     kinds
 }
 
-/// The operations that are open before each return, and the largest number of them. Assigns a slot to each operation.
-/// `None` if there are too many to store.
+/// Computes the fields `starts`, `open` and `slots` of a `Plan`, and assigns a slot to each operation.
+/// Returns `None` if `open` would exceed `OPEN_MAX`.
 fn open_operations<O, R>(returns: &mut [PreparedTask<'_, O, R>]) -> Option<(Vec<u32>, Vec<u32>, usize)> {
     let mut by_call: Vec<u32> = (0..u32::try_from(returns.len()).ok()?).collect();
     by_call.sort_by_key(|at| returns.get(*at as usize).map(|ready| ready.task.called));
@@ -200,7 +209,7 @@ fn open_operations<O, R>(returns: &mut [PreparedTask<'_, O, R>]) -> Option<(Vec<
             if let Some(ready) = returns.get_mut(called as usize) {
                 ready.slot = slot;
             }
-            // Ordered by return, so that the next to return is first.
+            // Keep `now` sorted by index in `returns`, so that the next operation to return is first.
             let place = now.partition_point(|open| *open < called);
             now.insert(place, called);
         }
@@ -209,7 +218,8 @@ fn open_operations<O, R>(returns: &mut [PreparedTask<'_, O, R>]) -> Option<(Vec<
             return None;
         }
         open.extend_from_slice(&now);
-        // The returning operation is the first, since all earlier ones have been removed.
+        // Close the returning operation. It is first in `now`, because all that return earlier have been
+        // removed.
         if !now.is_empty() {
             now.remove(0);
         }
@@ -219,10 +229,11 @@ fn open_operations<O, R>(returns: &mut [PreparedTask<'_, O, R>]) -> Option<(Vec<
     Some((starts, open, slots as usize))
 }
 
-/// The number of operations of each kind that took effect, by kind, ascending. Kinds with none are omitted.
+/// How many operations of unknown outcome have taken effect, as pairs of an index in `Plan::kinds` and a
+/// nonzero count, sorted by index.
 type Used = SmallVec<[(u32, u32); 2]>;
 
-/// A node of the search: a partial order and the state that it leads to.
+/// A node of the search: how far a candidate order has got, and the object's state at that point.
 #[derive(Clone)]
 struct Configuration<T> {
     /// The index of the next return.
@@ -231,11 +242,13 @@ struct Configuration<T> {
     /// The open operations that took effect, by slot.
     done: Slots,
     used: Used,
-    /// The state before the last step, if that was an operation of unknown outcome whose effect was not needed yet.
+    /// If the last step applied an operation of unknown outcome and nothing has observed its effect yet, the
+    /// state before that step. `next_branch` uses it to avoid overwriting that effect with another such
+    /// operation.
     unneeded: Option<T>,
 }
 
-/// A tried configuration, without the used operations of unknown outcome.
+/// A `Configuration` without `used`, as a key of `Search::visited`.
 #[derive(PartialEq, Eq, Hash)]
 struct VisitedKey<T> {
     at: usize,
@@ -247,7 +260,8 @@ struct Search<'s, 'a, S: Sequential> {
     spec: &'s S,
     plan: Plan<'a, S::Operation, S::Outcome>,
     foresight: &'s dyn SearchHints<'a, S>,
-    /// The tried configurations, each with the smallest sets of operations of unknown outcome that were used.
+    /// The configurations tried so far. For each, we keep the minimal `Used` counts with which it was
+    /// reached, because reaching it with more operations used up cannot lead anywhere new.
     visited: Map<VisitedKey<S::State>, SmallVec<[Used; 1]>>,
 }
 
@@ -295,7 +309,8 @@ impl<S: Sequential> Search<'_, '_, S> {
         SearchResult::None { stuck }
     }
 
-    /// Continues while there is only one successor. Returns whether there are several after that.
+    /// Advances `here` in place as long as there is only one possible next step. Returns true if it stops at
+    /// a point with alternatives, and false at a dead end or at the end of the history.
     fn advance(&self, here: &mut Configuration<S::State>, budget: &mut u64) -> bool {
         loop {
             self.apply_reads(here);
@@ -326,7 +341,8 @@ impl<S: Sequential> Search<'_, '_, S> {
         self.plan.kinds.first().and_then(|kind| kind.called.first()).is_some_and(|first| Some(*first) <= time)
     }
 
-    /// Applies all reads that match the state, and returns operations that took effect.
+    /// Applies all open reads that match the current state, and moves past each return whose operation has
+    /// already taken effect.
     fn apply_reads(&self, here: &mut Configuration<S::State>) {
         while let Some(next) = self.plan.returns.get(here.at) {
             for open in self.plan.open(here.at) {
@@ -350,7 +366,8 @@ impl<S: Sequential> Search<'_, '_, S> {
         }
     }
 
-    /// Whether no configuration that can do as much was tried before. Records this one.
+    /// Records `here` as visited. Returns false if we have tried the same configuration before with no more
+    /// operations of unknown outcome used, so that this one cannot find anything new.
     fn is_new(&mut self, here: &Configuration<S::State>) -> bool {
         let place = VisitedKey { at: here.at, state: here.state.clone(), done: here.done.clone() };
         let tried = self.visited.entry(place).or_default();
@@ -372,8 +389,9 @@ fn count_of(used: &Used, kind: u32) -> u32 {
     used.iter().find(|(other, _)| *other == kind).map_or(0, |(_, count)| *count)
 }
 
-/// The next successor of a fork. An open operation takes effect, or one of unknown outcome does, or an optional one
-/// returns without an effect.
+/// Returns the next untried successor of `fork`, or `None` if there are no more. There are three kinds: an
+/// optional operation returns without having taken effect, an open operation takes effect, or an operation of
+/// unknown outcome takes effect.
 fn next_branch<'a, S: Sequential>(
     spec: &S,
     plan: &Plan<'a, S::Operation, S::Outcome>,
@@ -388,13 +406,14 @@ fn next_branch<'a, S: Sequential>(
     loop {
         let way = fork.next;
         fork.next += 1;
-        // Try first that an optional operation had no effect.
+        // If the returning operation is optional, first try the branch in which it never took effect.
         if way == 0 && next.optional {
             return Some(Configuration { at: from.at + 1, unneeded: None, ..from.clone() });
         }
         let way = way - usize::from(next.optional);
         if let Some(ready) = open.get(way).and_then(|at| plan.returns.get(*at as usize)) {
-            // A read that does not match the state can only take effect later.
+            // Skip reads: `apply_reads` has applied all that match this state, so the others must wait. Also
+            // skip operations that have already taken effect.
             if ready.is_read || is_set(&from.done, ready.slot) {
                 continue;
             }
@@ -419,7 +438,8 @@ fn next_branch<'a, S: Sequential>(
         }
         *budget = budget.saturating_sub(1);
         let Step::Becomes(state) = spec.step(&from.state, kind.operation, None) else { continue };
-        // If the last operation of unknown outcome makes no difference to this one, it need not have been used.
+        // Prune the branch if the previous step was also an operation of unknown outcome, and this one gives
+        // the same state without it. Another branch gets there while using up fewer operations.
         let without = from.unneeded.as_ref().map(|before| spec.step(before, kind.operation, None));
         if matches!(&without, Some(Step::Becomes(same)) if *same == state) || !foresight.is_plausible(&state)
         {

@@ -1,9 +1,9 @@
 //! Checks sequential consistency: all calls have one order that respects the order of each client.
 //!
-//! Unlike linearizability, this cannot be checked for each object separately: each may be consistent alone while the
-//! whole history is not. The problem is NP-complete even for distinct values (Gibbons and Korach 1997). So the check is
-//! a search with a budget, after two tests without a search: a linearizable history is sequentially consistent, and one
-//! that is not causally consistent is not.
+//! Unlike linearizability, this cannot be checked for each object separately: each may be consistent alone
+//! while the whole history is not. The problem is NP-complete even for distinct values (Gibbons and Korach
+//! 1997). So we try two shortcuts first: a linearizable history is sequentially consistent, and a history
+//! that violates causal consistency is not. Only then do we run a search, with a budget.
 
 use foldhash::quality::FixedState;
 use std::hash::BuildHasher as _;
@@ -16,7 +16,8 @@ use super::shrink::shrink;
 use super::verdict::{Undecided, Verdict, Violation};
 use crate::hash::{Map, Set};
 
-/// The budget for testing one smaller explanation, in configurations.
+/// When we shrink a violation, the number of configurations that the search may try for one candidate set of
+/// calls.
 const BUDGET_SHRINK: u64 = 20_000;
 const BECAUSE: &str = "no order of these calls that keeps to each client's own explains their outcomes, whatever the effects of all other calls:";
 
@@ -40,7 +41,8 @@ pub fn sequential<S: Sequential>(spec: &S, history: &HistoryOf<S>, budget: u64) 
     }
 }
 
-/// Whether each client's next call is later than its last answer. Then linearizability respects the client's order.
+/// Whether each client's next call begins strictly after its previous answer. Only then does a linearizable
+/// order respect each client's own order, because events with equal times count as concurrent.
 fn has_increasing_times<O, R>(history: &super::call::History<O, R>) -> bool {
     let mut last: Map<Client, u64> = Map::default();
     history.calls().iter().all(|call| {
@@ -67,14 +69,16 @@ struct PreparedCall<'a, S: Sequential> {
     called: u64,
 }
 
-/// A call of unknown outcome. It can take effect once its client has made this many calls.
+/// A call of unknown outcome. It may take effect at any point after the first `after` completed calls of its
+/// client `session`, or never.
 struct UnknownCall<'a, S: Sequential> {
     item: PreparedCall<'a, S>,
     session: usize,
     after: usize,
 }
 
-/// A step of the search: the next call in the order.
+/// Which call the search places next in the order: the next completed call of the client with this index
+/// (`Next`), or the entry of `unknown_calls` with this index (`Unknown`).
 #[derive(Clone, Copy)]
 enum SearchStep {
     Next(usize),
@@ -86,18 +90,20 @@ struct Search<'s, 'a, S: Sequential> {
     spec: &'s S,
     sessions: Vec<Vec<PreparedCall<'a, S>>>,
     unknown_calls: Vec<UnknownCall<'a, S>>,
-    /// The number of ordered calls of each client.
+    /// For each client, how many of its completed calls have been placed in the order.
     done: Vec<usize>,
     used: Vec<bool>,
     states: Vec<S::State>,
     remaining: usize,
     visited: Set<u128>,
-    /// The steps so far, each with the previous state if it changed.
+    /// The undo log for backtracking: the steps so far, each with the object's previous state if the step
+    /// changed it.
     trail: Vec<(SearchStep, Option<S::State>)>,
 }
 
 impl<'s, 'a, S: Sequential> Search<'s, 'a, S> {
-    /// A search in which the outcomes of the `certain` calls are known, and all others are unknown.
+    /// Prepares a search that uses the outcomes of only the calls in `certain`, which must be sorted. All
+    /// other calls are treated as having an unknown outcome.
     fn new(spec: &'s S, history: &'a HistoryOf<S>, certain: &[u32]) -> Self {
         let (mut clients, mut keys): (Map<Client, usize>, Map<Key, usize>) = Default::default();
         let (mut sessions, mut unknown_calls) = (Vec::<Vec<PreparedCall<'a, S>>>::new(), Vec::new());
@@ -135,7 +141,8 @@ impl<'s, 'a, S: Sequential> Search<'s, 'a, S> {
 
     /// Whether there is an order; `None` if the budget is not sufficient.
     fn run(mut self, budget: &mut u64) -> Option<bool> {
-        // Each fork has the length of the trail at that point and the untried steps, the next one last.
+        // The backtracking stack. Each entry holds the length of `trail` at a choice point, and the steps not
+        // yet tried there, with the next one to try at the end.
         let mut forks: Vec<(usize, Vec<SearchStep>)> = Vec::new();
         loop {
             self.apply_reads();
@@ -179,7 +186,8 @@ impl<'s, 'a, S: Sequential> Search<'s, 'a, S> {
         }
     }
 
-    /// The possible next steps. The earliest call is last, because it is tried first.
+    /// The possible next steps, other than reads, sorted so that the most promising one is popped first:
+    /// completed calls before those of unknown outcome, and earlier calls before later ones.
     fn moves(&self) -> Vec<SearchStep> {
         let next = self.sessions.iter().zip(&self.done).enumerate();
         let next = next.filter_map(|(session, (own, done))| {
@@ -200,7 +208,8 @@ impl<'s, 'a, S: Sequential> Search<'s, 'a, S> {
         moves.into_iter().map(|(_, _, way)| way).collect()
     }
 
-    /// Applies a step, if the outcome allows it.
+    /// Places a call next in the order. Returns false if its recorded outcome is impossible in the current
+    /// state, or if it has an unknown outcome and would change nothing.
     fn apply_step(&mut self, way: SearchStep) -> bool {
         let item = match way {
             SearchStep::Next(session) => {

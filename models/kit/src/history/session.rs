@@ -12,8 +12,10 @@
 //! | monotonic writes | writes of the key that some client made before a write (of any key) whose value this client has read |
 //! | writes follow reads | reads of the key that some client made before a write (of any key) whose value this client has read; if that write is of the key itself, it is also later than what was read |
 //!
-//! Each guarantee leads to one graph of "not older than". The order exists unless two writes can reach each other in
-//! it. The check costs calls times clients. Longer chains across several clients are the subject of causal consistency.
+//! For each guarantee we build a graph, in which an edge means that the target write is not older than the
+//! source. A valid order of the writes exists unless two different writes lie on a cycle. The cost is
+//! proportional to the number of calls times the number of clients. Longer chains across several clients are
+//! covered by causal consistency.
 
 use super::accesses::{Accesses, Edges, Role, Source, accesses, cycle, strongly_connected_components};
 use super::linearizable::HistoryOf;
@@ -85,17 +87,20 @@ pub fn session<S: Sequential>(
 /// Why a guarantee is violated, and the accesses that show it.
 type GuaranteeViolation = (&'static str, Vec<usize>);
 
-/// The graph of "not older than" for one guarantee. Its nodes are accesses, and groups of reads.
+/// The graph that constrains the order of the writes under one guarantee (see the module header). The first
+/// nodes are the accesses. For `WritesFollowReads`, extra nodes each stand for everything that a client has
+/// read from a key so far.
 struct VersionOrder<'a> {
     found: &'a Accesses,
     guarantee: Guarantee,
-    /// Edges from the older to the newer node, each with its index in `because`.
+    /// Edges from the older to the newer node. Each may have an index into `because`, which lists the
+    /// accesses that justify the edge.
     edges: Edges,
     because: Vec<Vec<usize>>,
-    /// The certain writes of a client to a key, in order.
+    /// For each `(client, key)`, that client's completed writes to the key, in order.
     writes: Map<(usize, usize), Vec<usize>>,
-    /// The reads of a key by a client, in order. Each has a node that is not older than any of the client's reads so
-    /// far.
+    /// For each `(client, key)`, that client's reads of the key, in order. Each is paired with an extra graph
+    /// node that is at least as new as all values that the client has read from the key up to then.
     reads: Map<(usize, usize), Vec<(usize, usize)>>,
 }
 
@@ -118,7 +123,8 @@ impl<'a> VersionOrder<'a> {
         sessions
     }
 
-    /// Adds an access to the indices above, and the edges for its client's order, which every guarantee needs.
+    /// Adds access `at` to `writes` or `reads`, along with the edges that follow from its own client's order.
+    /// Under every guarantee, a client's writes to one key stay in order.
     fn index_access(&mut self, at: usize) {
         let access = &self.found.all[at];
         let own = (access.client, access.key);
@@ -157,7 +163,9 @@ impl<'a> VersionOrder<'a> {
             self.check_session(session)?;
         }
         let count = self.found.all.len();
-        // A cycle through a group of reads and a single write is allowed; one through two writes is a violation.
+        // Nodes below `count` are real accesses, and the others are the extra nodes for reads. A cycle with a
+        // single write only says that the write is not older than itself. A cycle through two writes is a
+        // violation.
         let is_knot = |knot: &&Vec<usize>| knot.iter().filter(|node| **node < count).count() > 1;
         let knots = strongly_connected_components(&self.edges);
         let Some(knot) = knots.iter().filter(is_knot).min_by_key(|knot| knot.len()) else { return Ok(()) };
@@ -173,7 +181,8 @@ impl<'a> VersionOrder<'a> {
     fn check_session(&mut self, session: &[usize]) -> Result<(), GuaranteeViolation> {
         let mut own_writes: Map<usize, usize> = Map::default();
         let mut own_reads: Map<usize, (usize, usize)> = Map::default();
-        // For each client, the latest of its writes that this client has read, and the read.
+        // For each other client, or this one: the latest of its writes that this client has read so far, and
+        // the read that saw it.
         let mut seen: Vec<Option<(usize, usize)>> = vec![None; self.found.sessions.len()];
         for at in session {
             let access = &self.found.all[*at];
@@ -216,7 +225,9 @@ impl<'a> VersionOrder<'a> {
         Ok(())
     }
 
-    /// Adds edges for a read: it must not be older than what came before the writes that its client has seen.
+    /// Requires `read` to be at least as new as whatever preceded each write in `seen`, on the same key. For
+    /// monotonic writes, that is the writer's previous write. For writes follow reads, it is what the writer
+    /// had read.
     fn require_not_older_than_seen(
         &mut self,
         read: usize,
@@ -246,7 +257,9 @@ impl<'a> VersionOrder<'a> {
         Ok(())
     }
 
-    /// Adds an edge: the value of `read` must not be older than `older`. `because` are the accesses that require it.
+    /// Requires the value of `read`, which came from `source`, to be at least as new as the node `older`.
+    /// Fails immediately if `read` returned the initial value. `because` lists the accesses that justify the
+    /// requirement.
     fn require_not_older(
         &mut self,
         read: usize,

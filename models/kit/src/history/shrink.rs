@@ -1,18 +1,21 @@
 //! Reduces a violation to a small set of calls.
 //!
-//! Calls cannot simply be removed: without a write, a read of its value would be a new violation. But every call can be
-//! *forgotten*: its outcome is then unknown, and whether it took effect. If it did, then between its call and its
-//! return (for sequential consistency: at any time after its call). An order that explains the history still explains
-//! it with forgotten calls. So if all but a few calls are forgotten and the history still cannot be explained, these
-//! few calls are a violation, whatever the effects of all others. The result is a set of calls from which no call can
-//! be forgotten.
+//! We cannot simply remove calls, because removing a write would turn a read of its value into a new
+//! violation. Instead we *forget* a call: its outcome becomes unknown, and it may or may not have taken
+//! effect. If it did, that happened between its call and its return (for sequential consistency, at any time
+//! after its call).
+//!
+//! Forgetting only relaxes the constraints, so an order that explains the history still does afterwards. If
+//! all but a few calls are forgotten and the history still cannot be explained, those few are a violation,
+//! whatever the others did. We forget calls until no further one can be forgotten.
 
-/// Sets of up to this many calls are reduced one call at a time from the start.
+/// With at most this many calls, we skip the large chunks and try to forget one call at a time.
 const FEW: usize = 16;
 
-/// Reduces `calls`, which cannot be explained, until forgetting any one of them makes the rest explainable or undecided
-/// (`explained` returns `None`). Returns whether everything was decided. Later calls are forgotten first, since an
-/// early violation is easier to follow.
+/// Shrinks `calls`, a set that no order explains, until no call can be forgotten any more. `explained` tests
+/// a candidate set, and returns `None` if it runs out of budget. Returns whether the result is known to be
+/// minimal, which requires that no test of the last round ran out of budget. Later calls are forgotten first,
+/// because an early violation is easier to follow.
 pub(super) fn shrink(calls: &mut Vec<u32>, mut explained: impl FnMut(&[u32]) -> Option<bool>) -> bool {
     let mut chunk = if calls.len() > FEW { calls.len().div_ceil(2) } else { 1 };
     loop {

@@ -6,9 +6,11 @@
 //! before its write is called, and no two clusters must precede each other. This takes `n log n`, however many
 //! operations overlap.
 //!
-//! Let *first* be the earliest return in a cluster and *last* the latest call. Then A must precede B if A's first is
-//! before B's last. If a cluster's first is before its last, its *zone* is a forward zone. Two clusters are in conflict
-//! if both are forward zones and overlap, or if one is a forward zone that contains the zone of the other.
+//! Let *first* be the earliest return in a cluster and *last* the latest call. Then A must precede B if A's
+//! first is before B's last. The interval between the two times is the cluster's *zone*. It is a *forward*
+//! zone if first is before last, which means that the register must hold the cluster's value throughout. Two
+//! clusters conflict if both have forward zones that overlap, or if one's forward zone contains the other's
+//! zone.
 
 use super::object::{Access, Sequential};
 use super::search::TaskOf;
@@ -31,7 +33,8 @@ const BEGINNING: Moment = (0, Side::Before);
 /// A time, and whether a call or a return happens at it.
 type Moment = (u64, Side);
 
-/// At the same time, calls come before returns: neither is known to be first, so they overlap.
+/// Orders events with the same timestamp. Calls sort before returns, so that such operations count as
+/// overlapping, because we cannot tell which came first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Side {
     Before,
@@ -44,15 +47,16 @@ struct Cluster {
     /// The write; `None` for the initial value.
     write: Option<u32>,
     written: Moment,
-    /// The earliest return, and its call.
+    /// The time of the earliest return in this cluster, if any, and the index of that call.
     first: (Option<Moment>, u32),
-    /// The latest call.
+    /// The time of the latest call in this cluster, and its index.
     last: (Moment, u32),
-    /// Whether the value is known to have been written or read.
+    /// Whether the write certainly took effect, because it completed or its value was read. Other clusters
+    /// are ignored.
     is_real: bool,
 }
 
-/// Checks the clusters of `tasks`.
+/// Checks linearizability by grouping `tasks` into clusters (see the module header), if they qualify.
 pub(super) fn clusters<S: Sequential>(spec: &S, tasks: &[TaskOf<'_, S>]) -> Clusters {
     let Some((mut clusters, reads)) = writes(spec, tasks) else { return Clusters::NotApplicable };
     for (place, task) in reads {
@@ -75,7 +79,7 @@ pub(super) fn clusters<S: Sequential>(spec: &S, tasks: &[TaskOf<'_, S>]) -> Clus
     conflict(&clusters).map_or(Clusters::Order, Clusters::Conflict)
 }
 
-/// A read, and the index of the cluster of its value.
+/// A read, with the index of the cluster whose value it returned. `None` if nobody wrote that value.
 type ReadOf<'t, 'a, S> = (Option<usize>, &'t TaskOf<'a, S>);
 
 /// Creates a cluster for each write, and returns them with the reads of known outcome. `None` if there are other
@@ -113,7 +117,7 @@ fn writes<'t, 'a, S: Sequential>(
     Some((clusters, placed))
 }
 
-/// Two clusters that must precede each other, as their calls.
+/// Looks for two clusters of which each must precede the other. Returns the calls that prove it.
 fn conflict(clusters: &[Cluster]) -> Option<Vec<u32>> {
     let is_forward = |cluster: &&Cluster| cluster.first.0.is_some_and(|first| first < cluster.last.0);
     let mut forward: Vec<&Cluster> = clusters.iter().filter(is_forward).collect();
@@ -124,8 +128,8 @@ fn conflict(clusters: &[Cluster]) -> Option<Vec<u32>> {
     });
     let inside = || {
         clusters.iter().filter(|cluster| !is_forward(cluster)).find_map(|cluster| {
-            // The forward zones do not overlap here. So only the last one that begins before this cluster can contain
-            // it.
+            // We only get here if no forward zones overlap. So the only one that could contain this cluster's
+            // zone is the last one that begins before it.
             let after = forward.partition_point(|other| must_precede(other, cluster));
             let around = forward.get(after.checked_sub(1)?)?;
             must_precede(cluster, around).then_some((*around, cluster))
@@ -143,7 +147,7 @@ fn must_precede(one: &Cluster, other: &Cluster) -> bool {
     one.first.0.is_some_and(|first| first < other.last.0)
 }
 
-/// The calls that determine a cluster's zone.
+/// The calls that prove where a cluster's zone lies: its write, its earliest return and its latest call.
 fn members(cluster: &Cluster) -> impl Iterator<Item = u32> {
     let first = (cluster.first.0 != Some(BEGINNING)).then_some(cluster.first.1);
     let last = (cluster.last.0 != BEGINNING).then_some(cluster.last.1);

@@ -20,9 +20,10 @@ pub const UNREACHED_SEEDS_MIN: u64 = 1_000;
 /// The minimum number of events of each of these [`UNREACHED_SEEDS_MIN`] seeds.
 pub const UNREACHED_EVENTS_MIN: u64 = 1_000;
 
-/// A campaign must reach a required state once this many of its seeds list it. With fewer, a miss may be chance.
+/// A campaign fails for missing a state of `Simulated::must_reach` only if at least this many of its seeds
+/// list that state. With fewer, the miss may be bad luck.
 const REQUIRED_SEEDS_MIN: u64 = 100;
-/// The minimum number of events of each of these seeds.
+/// The minimum number of events per seed for a missed `must_reach` state to fail the campaign.
 const REQUIRED_EVENTS_MIN: u64 = 5_000;
 
 /// The seeds of a campaign, and how they are run.
@@ -132,7 +133,8 @@ impl Report {
         missed.map(|(name, _)| name).collect()
     }
 
-    /// The part of [`Self::reached`] that counts required states.
+    /// The entries of [`Self::reached`] for the states of `Simulated::must_reach`, without the `sometimes`
+    /// properties.
     pub(crate) fn required(
         &self,
         simulation: &dyn Simulation,
@@ -241,7 +243,7 @@ fn explain(
 fn on_threads<T: Send>(threads: usize, work: impl Fn() -> T + Sync) -> Vec<T> {
     std::thread::scope(|scope| {
         let workers: Vec<_> = (0..threads).map(|_| scope.spawn(&work)).collect();
-        // Propagate the panic of a worker: its results are lost.
+        // Re-raise a worker's panic. Its results are lost, so the report would be incomplete.
         workers
             .into_iter()
             .map(|worker| worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))

@@ -1,4 +1,4 @@
-//! A simulated protocol of any type, so that the simulator is compiled once for all protocols.
+//! A type-erased `Simulated` protocol, so that the simulator is compiled once for all protocols.
 
 use std::mem::discriminant;
 use std::time::Duration;
@@ -15,7 +15,8 @@ use crate::network::{Envelope, InFlight};
 use crate::spec::{MessageOf, RequestOf};
 use crate::world::{Action, Mistake, Rules, Script, Transition};
 
-/// The rules of a simulation of any protocol. A method without a comment is that of [`Simulated`].
+/// The type-erased rules of a simulation. Undocumented methods forward to the [`Simulated`] method of the
+/// same name.
 pub(super) trait AnySimulated: AnyRules {
     fn rules(&self) -> &dyn AnyRules;
     /// The spec, for the header of a trace file.
@@ -38,7 +39,7 @@ pub(super) trait AnySimulated: AnyRules {
 
     /// The name of the feature with this index, and whether it is in use; `None` after the last one.
     fn feature(&self, index: usize, world: &AnyWorld) -> Option<(&'static str, bool)>;
-    /// The name of the required state with this index; `None` after the last one.
+    /// The name of the entry of `Simulated::must_reach` with this index; `None` after the last one.
     fn required_state(&self, index: usize) -> Option<&'static str>;
     fn is_in_required_state(&self, index: usize, world: &AnyWorld) -> bool;
     fn fault_target(&self, world: &AnyWorld) -> Option<(NodeId, u64)>;
@@ -51,11 +52,13 @@ pub(super) trait AnySimulated: AnyRules {
 
     /// The messages in flight, in the order of the network.
     fn in_flight(&self, world: &AnyWorld) -> Vec<Sent>;
-    /// The envelope if it is in flight, or else the last one of the same kind on the same link.
+    /// For shrinking: returns `wanted` if it is in flight. Otherwise returns the greatest message in flight
+    /// that has the same sender, receiver and enum variant.
     fn similar_envelope(&self, world: &AnyWorld, wanted: &AnyEnvelope) -> Option<AnyEnvelope>;
     /// The mistakes with which an operator may start a node.
     fn possible_mistakes(&self, world: &AnyWorld, id: NodeId) -> Vec<Mistake>;
-    /// Draws the choices of the step that `action` causes. `draw` receives the number of alternatives.
+    /// Fills in the results of the calls to `cx.choose` in the step that `action` causes. `draw` receives the
+    /// number of alternatives and picks one.
     fn fill_in_choices(&self, world: &AnyWorld, action: &mut AnyAction, draw: &mut dyn FnMut(u32) -> u32);
     /// Applies `action` in place. With a `timeline`, it also calls [`Simulated::observe_time`]. `None` if the action is
     /// refused: `world` must be dropped then.
@@ -70,7 +73,7 @@ pub(super) trait AnySimulated: AnyRules {
 /// A message that was sent.
 #[derive(Clone, PartialEq)]
 pub(super) struct Sent {
-    /// First, because it decides most comparisons.
+    /// Declared first, so that the derived `PartialEq` compares it first and can usually skip the envelope.
     fingerprint: u64,
     pub(super) envelope: AnyEnvelope,
     pub(super) is_urgent: bool,

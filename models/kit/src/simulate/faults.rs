@@ -1,8 +1,9 @@
 //! Fault injection: the faults of one run, sampled anew for each seed.
 //!
-//! After *Swarm Testing* (Groce et al., ISSTA 2012): each fault is off in many of the seeds, since faults mask each
-//! other, and of any strength in the others. All times are in nanoseconds and proportional to the protocol's [detection
-//! time](super::Simulated::detection_time), called `pace` here.
+//! This follows *Swarm Testing* (Groce et al., ISSTA 2012). Faults can mask each other, so each kind is
+//! turned off in many seeds, and has a random intensity in the others. All times are in nanoseconds and
+//! proportional to the protocol's [detection time](super::Simulated::detection_time) (how long it takes to
+//! notice a failure), which the code calls `pace`.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -15,22 +16,26 @@ use super::rng::Rng;
 use super::targeted::TargetedFaults;
 use crate::world::node_index;
 
-/// The longest detection time for which faults are sampled, 13 days: times proportional to it still fit 64 bits.
+/// Caps the detection time at about 13 days, so that the multiples of it that we use as fault durations fit
+/// into a `u64`.
 pub(super) const DETECTION_TIME_MAX: u64 = 1 << 50;
-/// The longest delay before a healthy node reads its inbox is the detection time divided by this.
+/// Without faults, a node reads its inbox after a delay of at most the detection time divided by this.
 const INBOX_DELAY_DIVISOR: u64 = 5_000;
 
-/// How many seeds of a thousand have operators' mistakes, where the protocol survives any.
+/// Per mille of seeds in which operators start nodes with a wrong disk or configuration, if the `FaultModel`
+/// allows that.
 const WRONG_STARTS_PER_MILLE: u32 = 300;
-/// How many seeds of a thousand have disks that stay slow, where the protocol declares how slow they may be.
+/// Per mille of seeds in which disks stay slow even after the faults end, if `FaultModel::slowest_write` is
+/// set.
 const SLOW_DISKS_PER_MILLE: u32 = 200;
-/// How many seeds of a thousand have links that stay slow, where the protocol declares how slow they may be.
+/// Per mille of seeds in which links stay slow even after the faults end, if `FaultModel::slowest_message` is
+/// set.
 const SLOW_LINKS_PER_MILLE: u32 = 200;
-/// How many seeds of a thousand have links with a bandwidth, where the protocol declares how small it may be.
+/// Per mille of seeds in which links have a limited bandwidth, if `FaultModel::slowest_byte` is set.
 const NARROW_LINKS_PER_MILLE: u32 = 200;
-/// How many seeds of a thousand have nodes that are lost for good, where the protocol can do without some.
+/// Per mille of seeds in which some nodes fail permanently, if `FaultModel::lost_max` is not 0.
 const LOST_NODES_PER_MILLE: u32 = 250;
-/// How many seeds of a thousand have slow reads, where the protocol declares how slow they may be.
+/// Per mille of seeds in which reads from disk are slow, if `Simulated::slowest_read` is set.
 const SLOW_READS_PER_MILLE: u32 = 300;
 /// The largest error of a clock's rate, in parts per million.
 pub(super) const DRIFT_PPM_MAX: u64 = 100_000;
@@ -64,8 +69,9 @@ pub struct FaultModel {
     pub slowest_write: Option<Duration>,
     /// The same for messages: the longest latency of every link.
     pub slowest_message: Option<Duration>,
-    /// The longest time that links may take for each [byte](super::Simulated::message_bytes). Messages wait for those before
-    /// them, but urgent ones do not wait for others. With `None`, messages take no time of their links.
+    /// The longest time that a link may take to transmit one [byte](super::Simulated::message_bytes).
+    /// Messages queue behind earlier ones on their link, but urgent messages have a separate queue. With
+    /// `None`, bandwidth is unlimited.
     pub slowest_byte: Option<Duration>,
     /// The most nodes without which the others must still make progress. They stay down for good, or their disks finish no write
     /// any more. [`Simulated::is_settled_without`](super::Simulated::is_settled_without) says when the others have healed.
@@ -94,12 +100,12 @@ impl Episodes {
         Self { interval: rng.log_uniform(*every.start(), *every.end()), duration: *lasts.start()..=longest }
     }
 
-    /// Draws the time until the next occurrence.
+    /// Picks a random time until the next occurrence.
     pub(super) fn draw_interval(&self, rng: &mut Rng) -> u64 {
         rng.between(1, self.interval.saturating_mul(2))
     }
 
-    /// Draws the duration of one occurrence.
+    /// Picks a random duration for one occurrence.
     pub(super) fn draw_duration(&self, rng: &mut Rng) -> u64 {
         rng.between(*self.duration.start(), *self.duration.end())
     }
@@ -109,9 +115,9 @@ impl Episodes {
 #[derive(Clone, Debug)]
 pub(super) struct Latency {
     pub(super) usual: RangeInclusive<u64>,
-    /// How many of a thousand operations take longer.
+    /// Per mille of operations that are slower than `usual`.
     pub(super) slow_per_mille: u32,
-    /// The longest time of those.
+    /// The upper bound on the latency of a slow operation.
     pub(super) slowest: u64,
 }
 
@@ -135,21 +141,21 @@ impl Latency {
 pub(super) struct Partitions {
     pub(super) episodes: Episodes,
     pub(super) shapes: Vec<Shape>,
-    /// How many of a thousand partitions flap.
+    /// Per mille of partitions that flap, which means that their links alternate between cut and working.
     pub(super) flapping_per_mille: u32,
     /// Whether messages wait until a link works again, as on connections that survive the partition. Otherwise they are
     /// lost.
     pub(super) delays_messages: bool,
 }
 
-/// Crashes; the duration is the time until the restart.
+/// How nodes crash. The duration of an episode is the downtime before the restart.
 #[derive(Clone, Debug)]
 pub(super) struct Crashes {
     pub(super) episodes: Episodes,
     /// Whether a crash may discard any suffix of the pending effects. Otherwise all of them happen.
     pub(super) loses_pending_writes: bool,
-    /// How many of a thousand crashes wait until a node's disk is writing: this is rare, and the moment when crashes
-    /// hurt.
+    /// Per mille of crashes that are postponed until some node is in the middle of a write. A random crash
+    /// rarely hits that moment, but that is when data can be lost.
     pub(super) during_write_per_mille: u32,
 }
 
@@ -158,33 +164,34 @@ pub(super) struct Crashes {
 pub(super) struct Clocks {
     /// The largest error of a clock's rate, in parts per million.
     pub(super) drift_ppm: u64,
-    /// Clock steps; the duration is the size of the step.
+    /// Sudden jumps of a clock. The duration of an episode is the size of the jump.
     pub(super) steps: Option<Episodes>,
 }
 
 /// All faults of one run.
 #[derive(Clone, Debug)]
 pub(super) struct Faults {
-    /// Lost messages, of a thousand.
+    /// Per mille of messages that are lost.
     pub(super) loss_per_mille: u32,
-    /// Duplicated messages, of a thousand.
+    /// Per mille of messages that are duplicated.
     pub(super) duplicates_per_mille: u32,
     /// The latency of messages.
     pub(super) delay: Latency,
-    /// The time that a link takes for each byte; 0 without a limit.
+    /// The time that a link takes to transmit one byte. 0 means unlimited bandwidth.
     pub(super) byte_time: u64,
     /// Whether messages on one link may overtake each other. Urgent messages may overtake others anyway.
     pub(super) reorders: bool,
     pub(super) partitions: Option<Partitions>,
     pub(super) crashes: Option<Crashes>,
     pub(super) pauses: Option<Episodes>,
-    /// Operators' mistakes; the duration is the time that the node is down before it starts.
+    /// Restarts with a wrong disk or configuration. The duration of an episode is the downtime before the
+    /// restart.
     pub(super) wrong_starts: Option<Episodes>,
     /// The latency of a write, for each node's disk.
     pub(super) disks: Vec<Latency>,
     /// The latency of a read from disk, if reads may be slow.
     pub(super) reads: Option<Latency>,
-    /// The most records in one write.
+    /// The maximum number of records in one write to disk.
     pub(super) batch_max: usize,
     pub(super) clocks: Clocks,
     /// The longest delay before a node reads its inbox.
@@ -273,8 +280,9 @@ impl Faults {
     }
 }
 
-/// The operators' mistakes in the run of `seed`: `None` in most seeds, and always if the protocol survives none. They
-/// have their own random stream, so that everything else in the run is the same with and without them.
+/// Decides how often operators start a node with a wrong disk or configuration in the run of `seed`. `None`
+/// in most seeds, and always if the protocol does not tolerate that. It uses a separate random stream, so
+/// that it does not change the other faults that are sampled for the seed.
 pub(super) fn wrong_starts(seed: u64, model: &FaultModel, pace: u64) -> Option<Episodes> {
     let mut rng = Rng::new(seed, "wrong starts");
     let pace = pace.clamp(1, DETECTION_TIME_MAX);
@@ -290,10 +298,10 @@ pub(super) fn slow_reads(seed: u64, slowest: Duration) -> Option<Latency> {
     rng.per_mille(SLOW_READS_PER_MILLE).then_some(Latency { usual, slow_per_mille: 500, slowest })
 }
 
-/// Disks that stay slow: the latency of a write on each, in nanoseconds.
+/// Disks that stay slow even after the faults end.
 #[derive(Clone, Debug)]
 pub(super) struct SlowDisks {
-    /// By node; 0 where the disk is not slow.
+    /// The latency of a write for each node, in nanoseconds. 0 if that node's disk is not slow.
     writes: Vec<u64>,
 }
 
@@ -335,8 +343,8 @@ pub(super) fn slow_links(seed: u64, model: &FaultModel, pace: u64) -> Option<u64
     rng.per_mille(SLOW_LINKS_PER_MILLE).then(|| rng.log_uniform((pace / 50).min(slowest), slowest))
 }
 
-/// The time that every link takes for each byte in the run of `seed`, in nanoseconds: `None` in most seeds, and always if the
-/// protocol does not declare how small a bandwidth may be.
+/// The time that every link takes to transmit one byte in the run of `seed`, in nanoseconds. `None`
+/// (unlimited bandwidth) in most seeds, and always if `FaultModel::slowest_byte` is not set.
 pub(super) fn narrow_links(seed: u64, model: &FaultModel) -> Option<u64> {
     let mut rng = Rng::new(seed, "narrow links");
     let slowest = nanos(model.slowest_byte?).clamp(1, DETECTION_TIME_MAX);
@@ -346,11 +354,12 @@ pub(super) fn narrow_links(seed: u64, model: &FaultModel) -> Option<u64> {
 /// The nodes that do not recover when the faults end.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LostNodes {
-    /// Those that stay down.
+    /// The nodes that crash and never restart.
     pub(super) down: Vec<NodeId>,
-    /// Those whose disks hang.
+    /// The nodes that keep running, but whose disks never finish another write once the other faults end.
     hung: Vec<NodeId>,
-    /// The percentage of the events under faults after which nodes stay down. From 100 on, they do so when the faults end.
+    /// When the nodes in `down` go down, as a percentage of the events of the fault phase. With 100 or more,
+    /// they go down at the end of that phase.
     pub(super) after_percent: u64,
 }
 
@@ -374,12 +383,12 @@ impl LostNodes {
         lost
     }
 
-    /// All of them.
+    /// All lost nodes, whether down or with a hung disk.
     pub(super) fn all(&self) -> Vec<NodeId> {
         self.down.iter().chain(&self.hung).copied().collect()
     }
 
-    /// Lets the disks hang.
+    /// Makes every write of the `hung` nodes take longer than the run.
     pub(super) fn hang_disks(&self, faults: &mut Faults) {
         for node in &self.hung {
             if let Some(disk) = faults.disks.get_mut(node_index(*node)) {
@@ -404,14 +413,14 @@ impl Partitions {
     }
 }
 
-/// The disk of one node.
+/// Picks a random write latency for one node's disk. If `slow`, some writes take much longer than usual.
 fn disk(rng: &mut Rng, slow: bool, pace: u64) -> Latency {
     let usual = 1..=rng.log_uniform(pace / 10_000, pace / 20).max(1);
     let slow_per_mille = if slow { rate(rng, 200) } else { 0 };
     Latency { usual, slow_per_mille, slowest: pace.saturating_mul(10) }
 }
 
-/// A rate of up to `most` of a thousand, each order of magnitude as likely as the next.
+/// A random per-mille rate between 1 and `most`. Each order of magnitude is equally likely.
 fn rate(rng: &mut Rng, most: u64) -> u32 {
     u32::try_from(rng.log_uniform(1, most)).unwrap_or(0)
 }

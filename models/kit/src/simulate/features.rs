@@ -1,4 +1,5 @@
-//! Pairwise feature coverage: which features and faults were in use at the same moment. Many bugs need two at once.
+//! Pairwise feature coverage: which features and faults were active at the same moment. Many bugs need two of
+//! them to coincide.
 
 use std::collections::BTreeMap;
 
@@ -7,15 +8,16 @@ use crate::world::World;
 /// The name of a feature, and whether it is in use in a world.
 pub type Feature<S> = (&'static str, fn(&World<S>) -> bool);
 
-/// The features and faults of one run that have met.
+/// Which pairs of features and faults have been active at the same moment in one run.
 #[derive(Debug, Default)]
 pub(super) struct FeaturePairs {
-    /// Each name, with one bit for each name that it has met.
+    /// For each feature or fault: its name, and a bit for each one that has been active at the same moment.
     met: Vec<(&'static str, u64)>,
 }
 
 impl FeaturePairs {
-    /// Records one moment. Every call names the same features and faults; only the first 64 count.
+    /// Records which features and faults are active right now. `all` must list the same names in the same
+    /// order on every call. Only the first 64 are tracked.
     pub(super) fn note(&mut self, all: impl Iterator<Item = (&'static str, bool)>) {
         let mut used = 0;
         for (at, (name, is_used)) in all.enumerate().take(64) {
@@ -29,7 +31,7 @@ impl FeaturePairs {
         }
     }
 
-    /// Every pair: 1 if it has met, otherwise 0.
+    /// Maps every pair to 1 if both were ever active at the same moment, and otherwise to 0.
     pub(super) fn counts(&self) -> BTreeMap<(&'static str, &'static str), u64> {
         let all = || self.met.iter().enumerate();
         let pairs = all().flat_map(|(first, (one, met))| {

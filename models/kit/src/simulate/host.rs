@@ -37,9 +37,10 @@ pub(super) struct Host<T> {
     pub(super) inbox_scheduled: bool,
     /// Until this time, the node waits for a slow read from its disk.
     pub(super) reading_until: u64,
-    /// The current expiry of each timer. Earlier expiries of the same timer were replaced.
+    /// For each timer, the number of its most recent setting. Queue entries of earlier settings cannot be
+    /// removed, so we recognise them by their old number and ignore them.
     timers: SmallVec<[(T, u64); 2]>,
-    /// The number of the last expiry; each setting of a timer gets the next number.
+    /// The number of the most recent setting of any timer. Each setting gets the next number.
     last_expiry: u64,
 }
 
@@ -95,7 +96,8 @@ impl<T: PartialEq> Host<T> {
         self.timers.clear();
     }
 
-    /// Restarts the node ahead of time, so that events scheduled for the planned restart are void.
+    /// Brings a paused or crashed node back early. Incrementing `incarnation` invalidates the events that
+    /// were scheduled for the original end of the outage.
     pub(super) fn restart(&mut self) {
         self.state = State::Up;
         self.incarnation += 1;
@@ -104,7 +106,8 @@ impl<T: PartialEq> Host<T> {
         self.timers.clear();
     }
 
-    /// Sets a timer and returns the number of its expiry, which replaces any earlier one.
+    /// Sets a timer and returns a number that identifies this setting. It supersedes any earlier setting of
+    /// the same timer.
     pub(super) fn set_timer(&mut self, timer: T) -> u64 {
         self.last_expiry += 1;
         match self.timers.iter_mut().find(|(name, _)| *name == timer) {
@@ -123,7 +126,7 @@ impl<T: PartialEq> Host<T> {
 /// The clock of a host, which runs on through a crash. It may be too fast or too slow, and may be set forward or back.
 #[derive(Clone, Debug)]
 pub(super) struct Clock {
-    /// The microseconds that the clock counts in a second.
+    /// The microseconds that this clock counts per second of virtual time. An exact clock has `MILLION`.
     rate: u64,
     /// The virtual time at which the clock was last set, and its reading then.
     from: u64,
@@ -136,7 +139,8 @@ impl Clock {
         self.read.saturating_add(scaled(now.saturating_sub(self.from), self.rate, MILLION))
     }
 
-    /// Sets the clock forward or back, never to before `started_at`, at which the machine's clock is zero.
+    /// Makes the clock jump by `by` nanoseconds. It never goes back past `started_at`, because the machine
+    /// measures time from its last start and cannot see a negative value.
     pub(super) fn step(&mut self, now: u64, by: i64, started_at: Time) {
         self.read = self.read(now).saturating_add_signed(by).max(started_at.0);
         self.from = now;

@@ -27,8 +27,8 @@ pub(super) const SHAPES: [Shape; 6] =
     [Shape::Isolated, Shape::Halves, Shape::OneWay, Shape::Bridge, Shape::Ring, Shape::Scattered];
 
 impl Shape {
-    /// The links that this shape cuts among `nodes` nodes. `who` is the node with the special role, if the shape has
-    /// one; `None` picks any.
+    /// Picks the links that this shape cuts among `nodes` nodes. `who` is the node to single out, such as the
+    /// isolated node or the bridge. With `None`, it is picked at random.
     pub(super) fn cut(self, nodes: usize, who: Option<usize>, rng: &mut Rng) -> Cut {
         let all = (0..nodes).fold(0_u64, |all, node| all | bit(node));
         let some = |rng: &mut Rng| bit(who.unwrap_or_else(|| one(nodes, rng)));
@@ -39,7 +39,7 @@ impl Shape {
             }
             Self::Halves | Self::OneWay | Self::Bridge => {
                 let side = rng.below(all.saturating_add(1)) & all;
-                // Neither half is empty.
+                // If the random split left one side empty, put a single node on one side instead.
                 let side = if side == 0 || side == all { some(rng) } else { side };
                 let bridge = if self == Self::Bridge { some(rng) } else { 0 };
                 between(nodes, |from, to| {
@@ -67,7 +67,8 @@ fn place(node: u64) -> usize {
     node.trailing_zeros() as usize
 }
 
-/// The links for which `cut` holds. It is given the bits of two different nodes, sender first.
+/// Builds a `Cut` from a predicate. `cut` is called for each ordered pair of different nodes, with the
+/// one-bit masks of the sender and the receiver.
 fn between(nodes: usize, cut: impl Fn(u64, u64) -> bool) -> Cut {
     let to = |from: usize| {
         let others = (0..nodes).filter(|to| *to != from && cut(bit(from), bit(*to)));

@@ -25,25 +25,28 @@ use network::{ActivePartition, Link};
 enum Scheduled {
     /// A copy of a message arrives.
     Message(Sent),
-    /// A timer expires; the number identifies its setting.
+    /// A timer expires. The number comes from `Host::set_timer`, and lets us ignore the event if the timer
+    /// was reset since.
     Timer(NodeId, AnyValue, u64),
-    /// The next record of the current write becomes durable, in this incarnation of the node.
+    /// The next record of the current write becomes durable. Ignored unless the number is still the host's
+    /// `incarnation`.
     Flush(NodeId, u64),
-    /// The node reads its inbox, in this incarnation.
+    /// The node reads its inbox. Ignored unless the number is still the host's `incarnation`.
     Inbox(NodeId, u64),
-    /// The next request is drawn.
+    /// It is time to generate the next client request.
     NextRequest,
     /// A request reaches a node.
     Request(NodeId, AnyValue),
     Crash,
-    /// This node crashes, in this incarnation.
+    /// This node crashes in the middle of a write. Ignored unless the number is still the host's
+    /// `incarnation`.
     CrashDuringWrite(NodeId, u64),
     /// An operator starts a node with a mistake.
     WrongStart,
     Pause,
     ClockStep,
     StartPartition,
-    /// The flapping links change.
+    /// A flapping partition toggles between cut and working.
     Flap,
     /// The cut links work again.
     EndPartition,
@@ -53,7 +56,7 @@ enum Scheduled {
 #[derive(Clone, Copy)]
 pub(super) enum PhaseKind {
     Faults,
-    /// It begins at the virtual time `from`, when the faults have ended.
+    /// The phase without faults, in which the protocol must recover. It begins at the virtual time `from`.
     Healing {
         from: u64,
     },
@@ -63,7 +66,8 @@ pub(super) enum PhaseKind {
 pub(super) struct Phase<'a> {
     rules: &'a dyn AnySimulated,
     faults: &'a Faults,
-    /// Whether the faults have ended, so that requests are probes.
+    /// Whether this is the phase after the faults have ended. Requests then come from `Simulated::probe`
+    /// instead of `next_request`.
     healing: bool,
     fault_model: FaultModel,
     rng: Rng,
@@ -71,9 +75,9 @@ pub(super) struct Phase<'a> {
     pub(super) now: u64,
     queue: Queue<Scheduled>,
     hosts: Vec<Host<AnyValue>>,
-    /// The number of copies of each message that are in flight.
+    /// How many copies of each message are in flight. The world's network is a set, so it cannot count them.
     copies: Vec<(Sent, u32)>,
-    /// Two for each pair of nodes, since urgent messages have a connection of their own.
+    /// Two links for each ordered pair of nodes, because urgent messages have a connection of their own.
     links: Vec<Link>,
     /// The links that are cut now.
     cut: Cut,
@@ -167,7 +171,7 @@ impl<'a> Phase<'a> {
         self.hosts.iter().filter(|host| host.is_down(self.now)).count() + nodes <= self.fault_model.down_max
     }
 
-    /// Lets these nodes stay down.
+    /// Takes these nodes down permanently.
     pub(super) fn lose(&mut self, nodes: &[NodeId]) {
         for node in nodes {
             if let Some(host) = self.hosts.get_mut(node_index(*node)) {
@@ -203,7 +207,8 @@ impl<'a> Phase<'a> {
         Ok(true)
     }
 
-    /// Records the features that are in use now, and those faults that the protocol tolerates.
+    /// Records which of the protocol's features and which faults are active right now, for pairwise coverage
+    /// (see `features.rs`). Faults that the protocol does not tolerate are left out.
     fn note_features(&mut self) {
         let (spec, model, now, hosts) = (self.rules, &self.fault_model, self.now, || self.hosts.iter());
         let mut features = (0..).map_while(|index| spec.feature(index, &self.world)).peekable();
@@ -223,7 +228,7 @@ impl<'a> Phase<'a> {
         self.record.feature_pairs.note(features.chain(faults.into_iter().flatten()));
     }
 
-    /// Makes a request of `id` now.
+    /// Submits `request` to node `id`. If the node is paused, the request waits until it resumes.
     ///
     /// # Errors
     /// The name of the violated property.
@@ -248,7 +253,7 @@ impl<'a> Phase<'a> {
         }
         let next = self.rng.below(self.faults.request_every.saturating_mul(2).saturating_add(1));
         self.queue.push(self.now.saturating_add(next.max(1)), Scheduled::NextRequest);
-        // Drawing a request may read the nodes' clocks.
+        // Bring all nodes' clocks up to date first, because the spec may read them to generate the request.
         self.set_clocks()?;
         let wish = if self.healing {
             spec.probe(&self.world, serial)
@@ -268,7 +273,8 @@ impl<'a> Phase<'a> {
         self.world.ids().try_for_each(|id| self.set_clock(id))
     }
 
-    /// Moves a node's clock to its current reading, if the protocol reads clocks.
+    /// Brings the clock of node `id` in the world up to date with its host's clock, by applying a `Tick`.
+    /// Does nothing if the protocol reads no clocks.
     fn set_clock(&mut self, id: NodeId) -> Result<(), &'static str> {
         if self.rules.reads_clocks()
             && let (Some(host), Some(node)) = (self.hosts.get(node_index(id)), self.world.node(id))
@@ -282,7 +288,8 @@ impl<'a> Phase<'a> {
         Ok(())
     }
 
-    /// Applies `action` to a node, after setting its clock and drawing the choices that the action needs.
+    /// Applies `action` to a node, after updating its clock and picking random results for the step's
+    /// choices.
     fn apply_to_node(&mut self, id: NodeId, mut action: AnyAction) -> Result<(), &'static str> {
         self.set_clock(id)?;
         let rng = &mut self.rng;
@@ -319,7 +326,8 @@ impl<'a> Phase<'a> {
         self.send(&effects.sends, at)
     }
 
-    /// Schedules the expiry of a timer, by the node's own clock.
+    /// Schedules the expiry of a timer after a random time within `delay`, as measured by the node's own,
+    /// possibly drifting clock.
     fn schedule_timer(&mut self, id: NodeId, timer: AnyValue, delay: Delay) {
         let Some(host) = self.hosts.get_mut(node_index(id)) else { return };
         let drawn = u32::try_from(self.rng.below(1 << 32)).unwrap_or(u32::MAX);

@@ -67,7 +67,8 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// The number of events without crashes and wrong starts: those continue even if nothing else happens.
+    /// The number of events other than crashes and wrong starts. The simulator keeps injecting those even
+    /// when the protocol is idle, so they are no sign of activity.
     pub(super) const fn events_without_crashes(&self) -> u64 {
         self.events.saturating_sub(self.crashes).saturating_sub(self.wrong_starts)
     }
@@ -111,13 +112,14 @@ pub(super) struct RunRecord {
     pub(super) open_requests: OpenRequests,
     pub(super) feature_pairs: FeaturePairs,
     pub(super) timeline: Timeline,
-    /// The number of requests drawn.
+    /// The number of requests generated so far, which is also the serial number of the next one.
     pub(super) requests_drawn: u64,
     /// The `sometimes` properties that were not reached yet, by index.
     unreached: Vec<usize>,
     /// The states of [`must_reach`](super::Simulated::must_reach) that were not reached yet, by index.
     missed: Vec<usize>,
-    /// The event at which the canary property is violated.
+    /// The number of the event at which to report a fake violation (`CANARY`), to test that failures are
+    /// noticed.
     pub(super) canary: Option<u64>,
     /// All actions so far, if they are to be recorded.
     pub(super) actions: Option<Vec<Timed>>,
@@ -141,7 +143,7 @@ impl RunRecord {
         }
     }
 
-    /// The same record, with requests that were open before.
+    /// Returns this record with `open_requests` carried over from an earlier part of the run.
     pub(super) fn with_open_requests(self, open_requests: OpenRequests) -> Self {
         Self { open_requests, ..self }
     }
@@ -215,14 +217,15 @@ fn required_states(rules: &dyn AnySimulated) -> impl Iterator<Item = &'static st
     (0..).map_while(|index| rules.required_state(index))
 }
 
-/// The requests without an answer, and the node that each was made of.
+/// The requests that have not been answered yet, as pairs of the receiving node and the request number.
 #[derive(Clone, Debug, Default)]
 pub(super) struct OpenRequests {
     open: Vec<(NodeId, u64)>,
 }
 
 impl OpenRequests {
-    /// The requests without an answer, whose nodes have not crashed since.
+    /// The unanswered requests. Those whose node has crashed since are not included, because no answer is
+    /// expected.
     pub(super) fn open(&self) -> &[(NodeId, u64)] {
         &self.open
     }

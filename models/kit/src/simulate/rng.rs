@@ -41,7 +41,8 @@ impl Rng {
 
     /// True with a probability of `chance` in a thousand.
     pub fn per_mille(&mut self, chance: u32) -> bool {
-        // Faults that are off draw no number: most faults are off in most runs.
+        // Don't consume a random number if `chance` is 0. That is common, because most kinds of faults are
+        // off in a given run.
         chance > 0 && self.below(1000) < u64::from(chance)
     }
 
@@ -51,13 +52,13 @@ impl Rng {
     }
 }
 
-/// A drawn number as a size.
+/// Converts a random number to `usize`, saturating.
 #[must_use]
 pub fn to_usize(drawn: u64) -> usize {
     usize::try_from(drawn).unwrap_or(usize::MAX)
 }
 
-/// A drawn number as a factor of durations and the like.
+/// Converts a random number to `u32`, saturating, for example to multiply a `Duration` by it.
 #[must_use]
 pub fn to_u32(drawn: u64) -> u32 {
     u32::try_from(drawn).unwrap_or(u32::MAX)

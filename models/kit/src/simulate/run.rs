@@ -22,18 +22,18 @@ use crate::world::Rules;
 
 /// A run checks whether it should stop each time that this many events have passed.
 const STOP_CHECK_INTERVAL: u64 = 1024;
-/// The serial number of the first probe. It is constant, so that the number of requests before does not affect the
-/// healing phase.
+/// The serial number of the first request in the healing phase. It is a constant, so that this phase behaves
+/// the same however many requests came before, also after shrinking has removed some.
 const FIRST_PROBE: u64 = 1 << 32;
-/// The most events in which a protocol must heal. A protocol that loops without any virtual time passing would never
-/// reach the deadline.
+/// The protocol must heal within this many events. We need this besides the deadline in virtual time, because
+/// a protocol that loops without letting time pass would never reach that deadline.
 const HEALING_EVENTS: u64 = 1_000_000;
 
-/// How many bytes a link transmits in the time by which each detection time may grow.
+/// On low-bandwidth links, `Run::heals_within` allows time to transmit this many bytes per detection time.
 const HEALING_BYTES: u128 = 8;
 
-/// The faults end after this many consecutive scheduled events that caused no action except crashes: all requests have
-/// been made, and nothing more will come of them.
+/// The fault phase ends early after this many consecutive scheduled events that caused no action other than a
+/// crash. The protocol is idle by then, typically because all requests have been made and handled.
 const IDLE_MAX: u64 = 1_000;
 
 /// Options of a run.
@@ -180,7 +180,8 @@ fn explain_seed(
     let run = Run::new(&*rules, seed, options);
     let ended = run.run(&*rules, true, &AtomicBool::new(false))?;
     let (failure, mut actions) = (ended.failure?, ended.record.actions.unwrap_or_default());
-    // Drop the actions after the faults had ended: healing is simulated anew.
+    // Keep only the actions of the fault phase. Shrinking simulates the healing phase again for each
+    // candidate trace.
     actions.truncate(usize::try_from(ended.faulty_events).unwrap_or(usize::MAX));
     let (rules, actions) = shorten(rules, &run, &failure, actions);
     let (times, actions): (Vec<_>, Vec<_>) =
@@ -189,7 +190,8 @@ fn explain_seed(
     let events = trace.event_count();
     let (steps, state) = (rules.rules().render(&trace), final_state(&*rules, &run, &trace, failure.healing));
     let name = if failure.healing { "healing" } else { "faults" }.to_owned();
-    // If the spec cannot be serialised, the header holds the reason, and a replay reports it.
+    // If the spec cannot be serialised, store the error text as the parameters. A replay then fails to parse
+    // them and shows it.
     let parameters = rules.parameters().unwrap_or_else(|error| error.to_string().into());
     let world = WorldRef::Simulation { name, seed, parameters };
     let simulated = simulated_failure(&*rules, &failure, options.events);
@@ -203,7 +205,8 @@ fn explain_seed(
     Some(ExplainedFailure { failure, steps, events, state, file })
 }
 
-/// The violation, if only the simulator can see it: a replay evaluates the properties of worlds, but not healing.
+/// Describes `failure` for the trace header if a replay could not detect it by checking the world's
+/// properties, such as a failure to heal. Returns `None` for an ordinary property violation.
 fn simulated_failure(
     rules: &dyn AnySimulated,
     failure: &SeedFailure,
@@ -221,8 +224,8 @@ fn simulated_failure(
     Some(SimulatedViolation { property: failure.property.to_owned(), seen_by, events })
 }
 
-/// Shortens a trace that shows `failure`. Returns it with its rules, which are simpler ones if the failure also occurs
-/// under them.
+/// Shrinks a trace that shows `failure`. Also tries the spec's `simpler` variants, such as one with fewer
+/// nodes, and returns the rules under which the final trace fails.
 fn shorten(
     mut rules: Box<dyn AnySimulated>,
     run: &Run,
@@ -236,7 +239,8 @@ fn shorten(
         Some(best) => best,
         None => return (rules, actions),
     };
-    // Whether the protocol heals in time depends on its parameters: keep them.
+    // Don't try simpler variants after a failure in the healing phase. Whether the protocol heals in time
+    // depends on its parameters, so a variant might fail for another reason.
     if failure.healing {
         return (rules, best);
     }
@@ -282,9 +286,10 @@ pub(super) struct Run {
     canary: Option<u64>,
     faults: Faults,
     no_faults: Faults,
-    /// The slowest write of disks that stay slow, in nanoseconds; 0 if there are none.
+    /// The write latency of the slowest disk that stays slow after the faults end, in nanoseconds. 0 if no
+    /// disk does.
     slowest_write: u64,
-    /// The latency of links that stay slow, in nanoseconds; 0 if they do not.
+    /// The message latency if links stay slow after the faults end, in nanoseconds. 0 if they don't.
     latency: u64,
     lost: LostNodes,
 }
@@ -327,7 +332,8 @@ impl Run {
         }
         let byte_time = faults::narrow_links(seed, &model).unwrap_or(0);
         (faults.byte_time, no_faults.byte_time) = (byte_time, byte_time);
-        // A disk that was emptied by mistake may have cost a node already.
+        // Don't combine wrong starts with permanently lost nodes. An erased disk may already have cost the
+        // cluster a node, and losing more could exceed what the protocol tolerates.
         let lost = if faults.wrong_starts.is_some() {
             LostNodes::default()
         } else {
@@ -346,7 +352,8 @@ impl Run {
         }
     }
 
-    /// Runs from the first event to the end; `None` if stopped before. `keep` records all actions.
+    /// Runs both phases of this seed. Returns `None` if `stop` is set meanwhile. If `keep` is set, all
+    /// actions are recorded.
     fn run(&self, rules: &dyn AnySimulated, keep: bool, stop: &AtomicBool) -> Option<RunOutcome> {
         let world = rules.initial_worlds().into_iter().next()?;
         let mut record = RunRecord::new(rules);
@@ -357,7 +364,8 @@ impl Run {
         record.tally.lost_nodes = u64::from(!self.lost.all().is_empty());
         record.actions = keep.then(Vec::new);
         let mut phase = Phase::new(rules, &self.faults, PhaseKind::Faults, world, self.seed, record);
-        // No action is possible after a violation in the first start.
+        // The nodes' first `Start` steps may already violate a property. Report that now, because the world
+        // would refuse every further action.
         if let Some(property) = rules.violated(&phase.world) {
             return Some(self.outcome(phase, Some(property), None));
         }
@@ -380,7 +388,9 @@ impl Run {
                 Err(property) => return Some(self.outcome(phase, Some(property), None)),
             }
         }
-        // Healing continues from the last reading of each clock. An old reading would be a step back of any size.
+        // The world's clocks are updated lazily, and the healing phase restarts each host's clock from the
+        // world's value. Update them now. Otherwise a stale value would act as a backward jump that could
+        // exceed `largest_clock_step`.
         if rules.fault_model().largest_clock_step.is_some()
             && let Err(property) = phase.set_clocks()
         {
@@ -422,8 +432,9 @@ impl Run {
         self.outcome(phase, violated, Some(faulty))
     }
 
-    /// The virtual time that healing may take. Slow disks and links extend it: each detection time may take a write, a round
-    /// trip and the transmission of some bytes longer.
+    /// The deadline for healing, in nanoseconds of virtual time. The spec's `heals_within` assumes fast disks
+    /// and links. If they stay slow, we extend each detection time in it by one write, one round trip and the
+    /// transmission of `HEALING_BYTES`.
     fn heals_within(&self, rules: &dyn AnySimulated) -> u64 {
         let (within, pace) =
             (u128::from(nanos(rules.heals_within())), u128::from(nanos(rules.detection_time()).max(1)));

@@ -1,8 +1,9 @@
 //! Shortens the trace of a failing run.
 //!
-//! Uses delta debugging (Zeller and Hildebrandt 2002) on actions, with one addition: an action that is no longer
-//! possible is replaced by a similar one. If an election in the middle is removed, all later terms change, and no later
-//! message of the long trace would ever be sent; but *a* vote request from the same node to the same node is.
+//! Uses delta debugging (Zeller and Hildebrandt 2002) on actions, with one addition: an action that is no
+//! longer possible is replaced by a similar one. For example, removing an election from the middle of a trace
+//! changes all later terms, so none of the later messages is ever sent exactly as recorded. But a vote
+//! request between the same two nodes still is, and we deliver that one instead.
 
 use std::cmp::Reverse;
 use std::mem::discriminant;
@@ -18,9 +19,9 @@ use crate::erased::{AnyAction, AnyEnvelope, AnyWorld};
 use crate::replay::{count_events, merge_position, move_item};
 use crate::world::{Action, node_index};
 
-/// The most actions that may be tried in total.
+/// The maximum number of actions that shrinking may replay in total.
 const BUDGET: u64 = 3_000_000;
-/// The longest trace for which every pair of actions is tried.
+/// `without_a_pair` tries a quadratic number of candidates, so it only runs on traces up to this length.
 const PAIRED_MAX: usize = 60;
 
 /// The failure that a shorter trace must still show.
@@ -31,7 +32,8 @@ enum Goal {
     AnsweredTwice,
     /// The property is violated some time after the faults have ended.
     ViolatesAfterFaults(&'static str),
-    /// A similar action happens.
+    /// An action similar to this one happens. Used for the fake `CANARY` failure, which has no real condition
+    /// to test.
     Happens(AnyAction),
 }
 
@@ -68,8 +70,9 @@ impl<'a> Shrinking<'a> {
         Self { rules, run, goal, budget: BUDGET }
     }
 
-    /// A shorter trace of actions from `actions`, or similar ones, each at its time. `None` if the trace misses the
-    /// goal, and still does after any one or two actions are removed.
+    /// Shrinks `actions` to a short trace that still reaches the goal. The remaining actions keep their
+    /// times. Returns `None` if `actions` does not reach the goal, not even after removing any one or two of
+    /// them.
     pub(super) fn shortest(mut self, actions: &[Timed]) -> Option<Vec<Timed>> {
         let world = self.rules.initial_worlds().into_iter().next()?;
         let (awaiting, timeline) = (OpenRequests::default(), Timeline::default());
@@ -87,8 +90,9 @@ impl<'a> Shrinking<'a> {
         }
     }
 
-    /// Moves a node's own flushes and inbox reads next to the action that caused them, where the goal is still reached:
-    /// together they are one event.
+    /// Makes the trace easier to read, by moving each flush and inbox read directly behind the previous
+    /// action of its node, provided that the goal is still reached. The two then count as one event (see
+    /// `replay/event_grouping.rs`).
     fn group_events(&mut self, origin: &ReplayPoint, mut best: Vec<Timed>) -> Vec<Timed> {
         let count = |timed: &[Timed]| {
             let actions: Vec<_> = timed.iter().map(|(_, action)| action.clone()).collect();
@@ -130,7 +134,8 @@ impl<'a> Shrinking<'a> {
                 for action in best.get(from..upto).unwrap_or(&[]) {
                     self.take(&mut here, action);
                 }
-                // The remaining actions are no longer possible: this trace cannot be shortened further.
+                // No action of this chunk could be applied, so the loop would make no progress. Give up with
+                // the best trace so far.
                 if here.taken.len() == from {
                     return best;
                 }
@@ -146,7 +151,7 @@ impl<'a> Shrinking<'a> {
         }
     }
 
-    /// The trace without any one action that it does not need; `None` if it needs all.
+    /// Tries to remove each action in turn, and returns the first variant that reaches the goal, if any.
     fn without_one(&mut self, origin: &ReplayPoint, actions: &[Timed]) -> Option<Vec<Timed>> {
         let mut here = origin.clone();
         for (at, action) in actions.iter().enumerate() {
@@ -185,8 +190,9 @@ impl<'a> Shrinking<'a> {
         None
     }
 
-    /// The actions from `place` on that are possible, up to the goal, with those before; `None` if the goal is not
-    /// reached.
+    /// Continues the replay at `place` with `actions`, skipping those that are impossible. If the goal is
+    /// reached, returns all actions applied since the start of the trace. Returns `None` if it is not, or the
+    /// budget runs out.
     fn attempt(&mut self, mut place: ReplayPoint, actions: &[Timed]) -> Option<Vec<Timed>> {
         for action in actions {
             self.budget = self.budget.checked_sub(1)?;
@@ -226,7 +232,8 @@ impl<'a> Shrinking<'a> {
     }
 }
 
-/// The same trace with the nodes renamed, the busiest first: a simpler protocol may have fewer nodes.
+/// Renames the nodes in a trace so that the most active ones get the lowest ids. A simpler variant of the
+/// protocol may have fewer nodes, and the trace then loses only the least active ones.
 pub(super) fn busiest_first(rules: &dyn AnySimulated, actions: &[Timed]) -> Vec<Timed> {
     let nodes = rules.nodes();
     let actions_of =
@@ -279,7 +286,7 @@ fn similar_action(spec: &dyn AnySimulated, world: &AnyWorld, action: &AnyAction)
             let request = spec.request_like(world, request);
             spec.is_still_valid(world, *id, &request).then(|| Action::Request(*id, request, script.clone()))
         }
-        // Applying the action shows whether it is possible.
+        // We don't check these in advance. If one is impossible, applying it fails in `take`.
         Action::WrongStart(..) | Action::Tick(..) => Some(action.clone()),
     }
 }

@@ -1,14 +1,16 @@
 //! Targeted fault injection: the simulator crashes, pauses or partitions the current leader a few steps after its
 //! election.
 //!
-//! Random faults seldom hit the leader several times in a row. Figure 8 of the Raft paper needs four leaders in a row,
-//! each of which fails a few steps after its election. So a fault is scheduled for each new fault target
-//! ([`Simulated::fault_target`](super::Simulated::fault_target)): at once, after some of its steps, or after it has
-//! notified its application. It does not wait for a period of time, because interesting moments are a number of steps
-//! apart, whatever the latencies of a run. In some runs the outage *rotates*: each fault ends the outage of the
-//! previous target, so that former leaders return.
+//! Random faults seldom hit the leader several times in a row, but the bug in Figure 8 of the Raft paper
+//! needs four successive leaders that each fail a few steps after their election. So we schedule a fault for
+//! each new *fault target* ([`Simulated::fault_target`](super::Simulated::fault_target)), which is usually
+//! the leader. It strikes immediately, after some steps of the target, or after the target has notified its
+//! application. We count steps instead of time, because the interesting moments are a certain number of steps
+//! apart, whatever the latencies of a run. In some runs the outage *rotates*: each fault ends the outage of
+//! the previous target, so that former leaders return.
 //!
-//! Targeted faults have their own random streams: a run without them is the same as if they did not exist.
+//! Targeted faults use separate random streams, so they don't affect the random numbers of a run that has
+//! none.
 
 use std::ops::RangeInclusive;
 
@@ -17,11 +19,11 @@ use quorate::id::NodeId;
 use super::faults::{DETECTION_TIME_MAX, FaultModel};
 use super::rng::Rng;
 
-/// How many runs of a thousand have targeted faults.
+/// Per mille of runs that have targeted faults.
 const TARGETED_RUNS_PER_MILLE: u32 = 600;
-/// The most steps of its target that a fault waits for.
+/// The maximum number of steps that the target takes before a scheduled fault hits it.
 const STEPS_MAX: u64 = 48;
-/// The most notifications of its target that a fault waits for.
+/// The maximum number of notifications that the target delivers before a scheduled fault hits it.
 const NOTIFICATIONS_MAX: u64 = 3;
 
 /// The kinds of targeted faults.
@@ -68,18 +70,18 @@ impl Fault {
 pub(super) struct TargetedFaults {
     /// The seed of the random choices during the run.
     pub(super) seed: u64,
-    /// How many of a thousand crashes, pauses, partitions and clock steps hit the fault target instead of a random
-    /// node.
+    /// Per mille of ordinary crashes, pauses, partitions and clock jumps that hit the fault target instead of
+    /// a random node.
     pub(super) bias_per_mille: u32,
-    /// How many of a thousand writes of the fault target are slow.
+    /// Per mille of the fault target's writes that are slow.
     pub(super) slow_per_mille: u32,
-    /// How many of a thousand new fault targets get a fault scheduled.
+    /// Per mille of new fault targets for which a fault is scheduled.
     targeted_per_mille: u32,
-    /// How many of a thousand faults are injected at once.
+    /// Per mille of scheduled faults that are injected immediately.
     immediate_per_mille: u32,
-    /// How many of a thousand of the others wait for a notification.
+    /// Per mille of the non-immediate faults that wait for the target to notify its application.
     after_notify_per_mille: u32,
-    /// The most steps that the rest wait for.
+    /// The remaining faults wait for the target to take some steps, at most this many.
     steps_max: u64,
     /// Whether each fault ends the outage of the previous target.
     pub(super) rotates: bool,
@@ -102,7 +104,8 @@ impl TargetedFaults {
         let small = |number: u64| u32::try_from(number).unwrap_or(0);
         let possible: Vec<Fault> =
             FAULTS.into_iter().filter(|fault| fault.is_tolerated(nodes, model)).collect();
-        // In half of the runs, use only some kinds: the worst cases need the same fault several times in a row.
+        // Pick a random subset of the kinds in half of the runs, and a single kind in the others. The worst
+        // bugs need the same fault several times in a row.
         let mut faults = if rng.per_mille(500) { possible.clone() } else { Vec::new() };
         faults.retain(|_| rng.per_mille(500));
         if faults.is_empty() {
@@ -141,7 +144,7 @@ enum Trigger {
 #[derive(Debug)]
 pub(super) struct TargetTracker {
     rng: Rng,
-    /// The target, and the number of its leadership.
+    /// The current fault target, and a number that changes each time it is elected, such as its term.
     pub(super) target: Option<(NodeId, u64)>,
     /// When the scheduled fault is injected.
     trigger: Option<Trigger>,
@@ -194,7 +197,7 @@ impl TargetTracker {
         }
         self.trigger = None;
         self.schedule_fault(Some(targeted));
-        // After a fault, the next one never follows at once.
+        // Don't let the next fault trigger immediately as well. Let the target take some steps first.
         if let Some(Trigger::Steps(0)) = self.trigger {
             self.trigger = Some(Trigger::Steps(targeted.steps_max));
         }
@@ -206,7 +209,8 @@ impl TargetTracker {
         if let Some(targeted) = targeted.filter(|_| self.target.is_some())
             && self.rng.per_mille(targeted.targeted_per_mille)
         {
-            // The step by which the node became the target has already been taken.
+            // `Steps(0)` fires right after the step that made the node the target, such as winning an
+            // election, because that step has already run.
             self.trigger = Some(if self.rng.per_mille(targeted.immediate_per_mille) {
                 Trigger::Steps(0)
             } else if self.rng.per_mille(targeted.after_notify_per_mille) {

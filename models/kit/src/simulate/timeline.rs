@@ -34,7 +34,7 @@ impl Timeline {
     pub fn since(&self, node: NodeId, number: u64) -> Option<Duration> {
         let (.., at) = self.marks.iter().find(|(marked, other, _)| (*marked, *other) == (node, number))?;
         let passed = u128::from(self.now.saturating_sub(*at)) * u128::from(MILLION + DRIFT_PPM_MAX);
-        // Clocks round to whole nanoseconds.
+        // Add 2 ns of slack, because clock readings and timer delays are rounded to whole nanoseconds.
         let counted = u64::try_from(passed / u128::from(MILLION)).unwrap_or(u64::MAX).saturating_add(2);
         Some(Duration::from_nanos(counted))
     }

@@ -1,4 +1,5 @@
-//! The nodes of a simulation: Raft replicas, and one node for all clients, which share their resources.
+//! The nodes of a simulated model: three Raft replicas, and one extra node that runs all clients. The clients
+//! are on one node because they share the model's state, including any external resources.
 
 use std::collections::BTreeMap;
 
@@ -17,9 +18,9 @@ use crate::hash::fingerprint;
 
 pub(super) const REPLICAS: u64 = 3;
 pub(super) const CLIENTS: NodeId = NodeId(REPLICAS);
-/// A call fails after this many ticks.
+/// A client gives up on a call after this many `Scope::tick` intervals.
 const TIMEOUT_TICKS: u32 = 3;
-/// Where the scope has duplicates, one write of this many is sent twice.
+/// If the scope allows duplicates, about one write in this many is sent twice.
 const DUPLICATE_EVERY: u64 = 8;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -41,7 +42,8 @@ fn send(to: NodeId, call: u64, stage: Stage) -> EffectOf<Node> {
     Effect::Send { to, message: Message::Call(call, stage), release: Release::Immediate }
 }
 
-/// Steps a replica. Calls become its requests, and its notices become replies.
+/// Steps a replica. Translates client calls into the replica's requests, and its notices into replies to the
+/// client node.
 pub(super) fn step_replica(
     replica: &mut Replica<Hosted>,
     definition: &Definition,
@@ -95,15 +97,17 @@ fn translate(definition: &Definition, effect: EffectOf<Replica<Hosted>>) -> Opti
     })
 }
 
-/// All clients. Their node has the exact time, from which each client's clock is derived.
+/// The node that runs all clients. Its own clock is exact, and each client's clock is derived from it by
+/// adding a skew.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Clients {
     pub(super) definition: Ignored<Definition>,
     pub(super) model: Erased,
-    /// The client, the tag and the deadline of each unanswered call.
+    /// The unanswered calls by call number, each with its client, the model's tag for it, and its deadline.
     pub(super) waiting: BTreeMap<u64, (usize, Erased, Time)>,
     calls: u64,
-    /// For each client: by how much its clock runs ahead, and its reading when that last changed.
+    /// For each client: how far its clock runs ahead, in nanoseconds, and its reading when that skew last
+    /// changed. The reading is a lower bound, so that reducing the skew does not turn the clock back.
     skews: Vec<(u64, Time)>,
     pub(super) violated: Option<&'static str>,
 }

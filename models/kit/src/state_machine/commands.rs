@@ -1,4 +1,5 @@
-//! The model of a state machine for which a user supplies only a list of commands.
+//! A ready-made `Model` for `check_commands`, where the user supplies only a state machine and a list of
+//! commands.
 
 use quorate::raft::Index;
 use quorate::replicated::StateMachine;
@@ -17,15 +18,19 @@ use crate::hash::fingerprint;
 use crate::simulate::Rng;
 use crate::spec::ensure;
 
-/// How many commands of any choice follow a prefix of the list.
+/// How many arbitrary commands from the list the client may send after an in-order prefix of it.
 const FREE_COMMANDS: u8 = 2;
-/// A property. Its trace ends before the deadline.
+/// Property: replicas agree when time advances to the state's next deadlines. We test that on copies of the
+/// state, so the trace of a violation ends before the deadline.
 const DEADLINES_ARE_DETERMINISTIC: &str = "advance is deterministic at the next deadlines";
-/// A property. Its trace ends before the deadline.
+/// Property: a snapshot still restores the state after time has advanced to its next deadlines. We test that
+/// on copies of the state, so the trace of a violation ends before the deadline.
 const DEADLINES_SURVIVE_SNAPSHOTS: &str = "a snapshot restores the state after the next deadlines";
-/// A property. A list whose commands are all refused checks nothing.
+/// A `sometimes` property. If the state machine rejects every command in the list, the check would be
+/// vacuous.
 const CHANGES: &str = "a command changes the state";
-/// A property. A cluster never reaches a version above `VERSION`, so it would never apply such a command.
+/// Property: no command needs a version above `StateMachine::VERSION`. A cluster never reaches such a
+/// version, so it would never apply that command.
 const VERSIONS_ARE_SUPPORTED: &str = "version_of each command is at most VERSION";
 
 /// One client sends a prefix of the list, and then a few of its commands in any order.
@@ -33,7 +38,7 @@ const VERSIONS_ARE_SUPPORTED: &str = "version_of each command is at most VERSION
 pub(super) struct Commands<S: StateMachine> {
     empty: S,
     list: Vec<S::Command>,
-    /// The length of the prefix so far.
+    /// How many commands the client has sent in list order, from the start of the list.
     in_order: usize,
     /// The number of commands after the prefix.
     free: u8,
@@ -41,7 +46,7 @@ pub(super) struct Commands<S: StateMachine> {
     has_queries: bool,
 }
 
-/// The ghost state: what the entries so far have shown.
+/// The ghost state of this model: what `observe` has learned from the log entries so far.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Findings<Q> {
     /// Whether a command has changed the state.
@@ -60,7 +65,8 @@ impl<S: StateMachine> Commands<S> {
         Self { empty, list, in_order: 0, free: 0, is_waiting: false, has_queries: false }
     }
 
-    /// This model in its scope, with queries. They are a part of the ghost state, because `observe` does not receive the model.
+    /// Builds the `Definition` of this model, with `queries` to compare between replicas. We store them in
+    /// the ghost state, because `Model::observe` has no access to the model itself.
     pub(super) fn with_queries(self, queries: Vec<S::Query>) -> Definition
     where
         S: StateMachine<Command: Value, Response: Value, Query: Value, Answer: Value> + Value,
@@ -73,7 +79,8 @@ impl<S: StateMachine> Commands<S> {
     }
 }
 
-/// One client, and one step of the log's time.
+/// The scope of `check_commands`: one client and one tick of log time. A restored snapshot must have the same
+/// hash as the original.
 pub(super) fn scope() -> Scope {
     Scope { restores_exactly: true, ..Scope::new(1).ticks(1) }
 }
@@ -129,11 +136,13 @@ where
         };
         let mut original = before.clone();
         let outcome = applied(&mut original, &entry);
-        // The world reports a snapshot that is wrong before the deadlines, with its restoration in the trace.
+        // If the snapshot is already broken before any deadline, don't blame the deadlines. The search
+        // reports that case separately, with a clearer trace that shows the snapshot being restored.
         let is_restored = rebuilt(&original).is_some();
         let mut is_restored_later = true;
         let expiries = expired(original, index, |state| is_restored_later &= rebuilt(state).is_some());
-        // A state that cannot be rebuilt is reported when the world restores its snapshot.
+        // Apply the entry to independently rebuilt copies of the state, which must all agree. If the state
+        // cannot be rebuilt we skip this, because the search reports that when it restores a snapshot.
         for mut replica in (0..REPETITIONS).map_while(|_| rebuilt(before)) {
             ensure(applied(&mut replica, &entry) == outcome, DETERMINISTIC)?;
             ensure(expired(replica, index, |_| {}) == expiries, DEADLINES_ARE_DETERMINISTIC)?;
@@ -182,8 +191,9 @@ pub(super) fn applied<S: StateMachine<Command: Value, Response: Value> + Value>(
     fingerprint(&(response, pages, state.digest(), state.next_deadline(), &*state))
 }
 
-/// The hashes of the advances to the next deadlines. The time of the world does not reach those that are far away.
-/// `visit` receives the state after each.
+/// Advances `state` to each of its next `FOLLOWED_DEADLINES` deadlines, and returns the hash from `applied`
+/// for each. The search itself advances time too little to reach distant deadlines. `visit` receives the
+/// state after each advance.
 fn expired<S: StateMachine<Command: Value, Response: Value> + Value>(
     mut state: S,
     last: Index,
@@ -198,7 +208,9 @@ fn expired<S: StateMachine<Command: Value, Response: Value> + Value>(
     advances.collect()
 }
 
-/// An equal state as another replica builds it. A clone would not do: it retains the order of a `HashMap`.
+/// Rebuilds `state` from its snapshot, as another replica would. Returns `None` if that fails or gives a
+/// different hash. A clone would not do, because it keeps the iteration order of a `HashMap` and so would
+/// hide nondeterminism.
 pub(super) fn rebuilt<S: StateMachine + Value>(state: &S) -> Option<S> {
     let mut replica = state.empty();
     replica.set_version(S::VERSION);

@@ -1,8 +1,9 @@
 //! Checks that a state machine is deterministic: equal states and inputs give equal results.
 //!
-//! A world has one state where a cluster has several replicas, so each transition is computed twice. That finds the order of a
-//! `HashMap` and a random number only by chance, and misses a clock that counts seconds. So [`check`](super::check) retains
-//! transitions, and repeats them more often after the search.
+//! A world keeps a single copy of the state where a real cluster has several replicas, so we compute each
+//! transition twice and compare. That catches the iteration order of a `HashMap` or a random number only by
+//! luck, and misses a clock with a resolution of seconds. So [`check`](super::check) also saves transitions,
+//! and repeats them many times after the search.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,13 +17,16 @@ use super::typed::Code;
 use crate::hash::fingerprint;
 use crate::panics::catch_panic;
 
-/// The most transitions that are retained for the later repetition.
+/// The maximum number of transitions that we save to repeat after the search.
 const RETAINED_MAX: usize = 1 << 14;
-/// A choice between two results survives this many repetitions with a probability of 1 in 65,536.
+/// How often a transition is repeated. One with two equally likely results goes unnoticed with a probability
+/// of 1 in 65,536.
 pub(super) const REPETITIONS: usize = 16;
-/// How many deadlines pass after each entry. A state with a periodic deadline has no last one.
+/// After each entry, we advance a copy of the state through this many of its upcoming deadlines. It needs a
+/// limit, because a periodic deadline never runs out.
 pub(super) const FOLLOWED_DEADLINES: u64 = 3;
-/// After this time, a clock that counts whole seconds has moved.
+/// How long we wait before repeating a transition, so that a system clock with a resolution of one second has
+/// certainly changed.
 const CLOCK_STEP: Duration = Duration::from_millis(1001);
 
 /// An input of a state machine that every replica receives.
@@ -53,8 +57,9 @@ impl Transition {
         Computed { state, response }
     }
 
-    /// A hash of what replicas show in `state`, which is the result of this transition, and at its next deadlines. The time of a world
-    /// does not reach those that are far away. `None` after a panic.
+    /// A hash of everything that replicas must agree on in `state`, the result of this transition, and after
+    /// advancing it through its next deadlines. The search itself advances time too little to reach distant
+    /// deadlines. Returns `None` if the state machine panics.
     fn outlook(&self, code: &dyn Code, state: &Erased) -> Option<u64> {
         let (Self::Apply { index, .. } | Self::Advance { index, .. } | Self::Jump { to: index, .. }) = self;
         catch_panic(|| {
@@ -76,24 +81,28 @@ struct Retained {
     at: Instant,
 }
 
-/// What the workers of one search have found out about determinism.
+/// The findings about determinism, shared by all worker threads of a search.
 #[derive(Default)]
 pub(super) struct Determinism {
-    /// The fingerprints of transitions with two results. They must violate the property each time, or no trace could be replayed.
+    /// The fingerprints of transitions that have produced different results. We remember them so that they
+    /// violate the property every time. Otherwise a replay of the trace might get equal results by chance and
+    /// not fail.
     divergent: Mutex<BTreeSet<u64>>,
-    /// Whether `divergent` has an entry. It spares a correct state machine the lock.
+    /// Whether `divergent` is non-empty. Checking this first avoids the lock in the usual, deterministic
+    /// case.
     has_divergent: AtomicBool,
     is_retaining: AtomicBool,
     retained: Mutex<Vec<Retained>>,
 }
 
 impl Determinism {
-    /// Retains the next transitions for [`repeat_retained`](Self::repeat_retained).
+    /// Starts saving transitions for [`repeat_retained`](Self::repeat_retained).
     pub(super) fn retain(&self) {
         self.is_retaining.store(true, Ordering::Relaxed);
     }
 
-    /// Computes a transition twice, and returns the first result.
+    /// Computes a transition twice and returns the first result. If the results differ, marks the transition
+    /// as divergent.
     pub(super) fn compute(&self, code: &dyn Code, transition: &Transition) -> Computed {
         let computed = transition.compute(code);
         if transition.compute(code) != computed {
@@ -112,7 +121,7 @@ impl Determinism {
         computed
     }
 
-    /// Whether this transition has had two results.
+    /// Whether this transition has ever produced different results.
     pub(super) fn is_divergent(&self, transition: &Transition) -> bool {
         self.has_divergent.load(Ordering::Acquire) && lock(&self.divergent).contains(&fingerprint(transition))
     }
@@ -125,7 +134,7 @@ impl Determinism {
         std::thread::sleep(CLOCK_STEP.saturating_sub(last.at.elapsed()));
         let mut all_agree = true;
         for Retained { transition, computed, outlook, .. } in &retained {
-            // The first run did not panic, so a panic is another result.
+            // The first run did not panic, so a panic now also counts as nondeterminism.
             let agrees = || catch_panic(|| transition.compute(code)).as_ref() == Some(computed);
             if !(0..REPETITIONS).all(|_| agrees()) || transition.outlook(code, &computed.state) != *outlook {
                 self.mark_divergent(transition);

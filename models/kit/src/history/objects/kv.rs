@@ -111,8 +111,9 @@ impl Sequential for Kv {
         }
     }
 
-    /// A value that was never read can only affect a `Del`, by being present, or an `Incr`. For a `Del`, all such
-    /// values are equivalent.
+    /// A `Set` of a value that no `Get` returned can only affect an `Incr`, or a `Del` that reports whether
+    /// the key was present. A `Del` does not look at the value, so without any `Incr`, all such writes are
+    /// interchangeable.
     fn search_hints<'a>(
         &'a self,
         history: &mut dyn Iterator<Item = Observed<'a, KvOperation, KvOutcome>>,
@@ -145,11 +146,11 @@ fn decimal(text: &str) -> Option<i64> {
 struct Seen<'a> {
     /// The values that were read.
     found: Set<&'a str>,
-    /// Whether some outcome depends on whether the key was present.
+    /// Whether the history has a `Del` with a known outcome, which reveals whether the key was present.
     deleted: bool,
     /// Whether there is an `Incr`.
     counted: bool,
-    /// A write of a value that was never read.
+    /// Any one `Set` whose value was never read. It serves as the `representative` of all such writes.
     unread: Option<&'a KvOperation>,
 }
 

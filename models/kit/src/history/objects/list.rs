@@ -81,8 +81,9 @@ impl<V: Clone + Eq + Hash> Sequential for List<V> {
         matches!(operation, ListOperation::Read)
     }
 
-    /// A list only grows. So at any time it is a prefix of the longest list that was read, or extends it. A value that
-    /// no read returned was appended after all reads, or never.
+    /// A list only grows, so every state is either a prefix or an extension of the longest list that was
+    /// read. And a value that no read returned was appended after all reads or never, so its `Append` cannot
+    /// affect any outcome.
     fn search_hints<'a>(
         &'a self,
         history: &mut dyn Iterator<Item = Observed<'a, ListOperation<V>, ListOutcome<V>>>,

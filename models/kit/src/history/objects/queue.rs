@@ -63,8 +63,9 @@ impl<V: Clone + Eq + Hash> Sequential for Queue<V> {
         matches!(outcome, Some(QueueOutcome::Item(None)))
     }
 
-    /// A value that was never dequeued is behind all values that were. So it cannot affect a known outcome, unless a
-    /// dequeue of unknown outcome may have removed it.
+    /// A value that was never dequeued must be queued behind all values that were, so its `Enqueue` cannot
+    /// affect a known outcome. The exception is a history with a `Dequeue` of unknown outcome, which may have
+    /// removed that value.
     fn search_hints<'a>(
         &'a self,
         history: &mut dyn Iterator<Item = Observed<'a, QueueOperation<V>, QueueOutcome<V>>>,
@@ -86,7 +87,7 @@ impl<V: Clone + Eq + Hash> Sequential for Queue<V> {
 /// The values that were dequeued.
 struct Taken<'a, V> {
     items: Set<&'a V>,
-    /// Whether any value may have been, by a dequeue of unknown outcome.
+    /// Whether the history has a `Dequeue` of unknown outcome, which could have removed any value.
     all: bool,
 }
 

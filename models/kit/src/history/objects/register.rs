@@ -107,7 +107,9 @@ impl<V: Clone + Eq + Hash> Sequential for Register<V> {
         }
     }
 
-    /// A written value that no operation can have found can only affect a swap that failed, or may have failed.
+    /// A write of unknown outcome matters only if some read or compare-and-swap may have seen its value. The
+    /// exception is a history with a compare-and-swap that failed or may have failed, because any write could
+    /// be the reason for that.
     fn search_hints<'a>(
         &'a self,
         history: &mut dyn Iterator<Item = Observed<'a, Self::Operation, Self::Outcome>>,
@@ -119,7 +121,8 @@ impl<V: Clone + Eq + Hash> Sequential for Register<V> {
                 | (RegisterOperation::Cas(value, _), Some(RegisterOutcome::Swapped(true))) => {
                     seen.found.insert(value);
                 }
-                // A swap of unknown outcome may have succeeded.
+                // A compare-and-swap of unknown outcome may have succeeded, in which case it saw its expected
+                // value.
                 (RegisterOperation::Cas(value, _), None) if !certain => {
                     seen.found.insert(value);
                 }
@@ -131,7 +134,7 @@ impl<V: Clone + Eq + Hash> Sequential for Register<V> {
     }
 }
 
-/// The values that operations found in the register.
+/// The values that a read or a compare-and-swap saw, or may have seen, in the register.
 struct Seen<'a, V> {
     found: Set<&'a V>,
     /// Whether every write may affect a known outcome.

@@ -9,9 +9,10 @@ use crate::world::{Action, Script, node_index};
 /// A connection from one node to another.
 #[derive(Clone, Copy)]
 pub(super) struct Link {
-    /// When its last message arrives. If messages keep their order, later ones arrive after it.
+    /// The arrival time of the last message on this link. Unless the run reorders messages, later ones cannot
+    /// arrive before it.
     pub(super) last_arrival: u64,
-    /// When it has transmitted its last message, if it has a bandwidth.
+    /// If bandwidth is limited, the time at which the link finishes transmitting the messages queued so far.
     pub(super) busy_until: u64,
 }
 
@@ -107,7 +108,8 @@ impl Phase<'_> {
         }
     }
 
-    /// Until when faults of either node alone block the link between them.
+    /// Until when a targeted fault blocks this link, by cutting the sender's outgoing or the receiver's
+    /// incoming messages. General partitions are in `self.cut` instead.
     fn blocked_until(&self, from: usize, to: usize) -> Option<u64> {
         let (from, to) = (self.hosts.get(from)?, self.hosts.get(to)?);
         Some(from.outgoing_cut_until.max(to.incoming_cut_until))

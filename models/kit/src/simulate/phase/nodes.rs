@@ -82,7 +82,8 @@ impl Phase<'_> {
         self.crash(id, lasts, crashes.loses_pending_writes)
     }
 
-    /// Crashes a node for `lasts` nanoseconds, unless too many are down. If `tears`, pending effects may be lost.
+    /// Crashes a node for `lasts` nanoseconds, unless too many are down or the spec forbids it. If `tears` is
+    /// set, the crash may lose some of the node's pending effects.
     pub(super) fn crash(&mut self, id: NodeId, lasts: u64, tears: bool) -> Result<(), &'static str> {
         let now = self.now;
         let down = self.hosts.iter().filter(|host| host.is_down(now)).count();
@@ -95,8 +96,9 @@ impl Phase<'_> {
         self.apply_to_node(id, Action::Crash(id, kept, Script::new()))
     }
 
-    /// Starts a node with an operator's mistake that the protocol survives, if there is any. Each kind is equally
-    /// likely.
+    /// Restarts a random node with an operator's mistake that the protocol claims to survive, if there is
+    /// one. We pick the kind of mistake first, so that kinds with many variants, like `OlderDisk`, are not
+    /// favoured.
     pub(super) fn inject_wrong_start(&mut self) -> Result<(), &'static str> {
         let Some(starts) = &self.faults.wrong_starts else { return Ok(()) };
         let (next, lasts) = (starts.draw_interval(&mut self.rng), starts.draw_duration(&mut self.rng));
@@ -118,7 +120,8 @@ impl Phase<'_> {
         self.apply_to_node(id, Action::WrongStart(id, mistake, Script::new()))
     }
 
-    /// How many pending changes still happen before a crash.
+    /// Picks how many of the node's pending changes take effect before it crashes. Without `tears`, all of
+    /// them do.
     pub(super) fn kept_effects(&mut self, id: NodeId, tears: bool) -> usize {
         let Some(node) = self.world.node(id) else { return 0 };
         let all = node.pending_changes();
@@ -174,7 +177,8 @@ impl Phase<'_> {
         }
     }
 
-    /// Picks a node for which `may` holds: the current fault target, if this fault is targeted, or else any.
+    /// Picks the victim of a fault among the nodes for which `may` holds. With some probability that is the
+    /// current fault target (usually the leader). Otherwise it is a random node.
     pub(super) fn pick_node(&mut self, may: impl Fn(&Host<AnyValue>) -> bool) -> Option<NodeId> {
         let sought = self.target_by_chance();
         if sought.is_some_and(|id| self.hosts.get(node_index(id)).is_some_and(&may)) {

@@ -21,7 +21,8 @@ impl Phase<'_> {
         }
     }
 
-    /// The fault target, if the next fault is to be a targeted one.
+    /// Randomly decides whether to aim an ordinary fault at the current fault target (usually the leader),
+    /// and if so returns that node.
     pub(super) fn target_by_chance(&mut self) -> Option<NodeId> {
         self.target_tracker.target_by_chance(self.faults.targeted.as_ref()?.bias_per_mille)
     }
