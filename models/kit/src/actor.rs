@@ -8,8 +8,9 @@
 //! own, so a machine that speaks [`RegisterMsg`](stateright::actor::register::RegisterMsg) can serve stateright's clients.
 //!
 //! # Disks and crashes
-//! Stateright saves and sends in one step, which would hide a message that leaves before its sync. So the sync of each record is an
-//! action of its own, and so is the release of the outputs that waited for it. A crash can come before either: see [`LocalAction`].
+//! Stateright saves state and sends messages in one atomic step, which would hide a bug in which a message
+//! leaves before its record is fsynced. So the fsync of each record is a separate action, and so is the
+//! release of the outputs that waited for it. A crash can come before either: see [`LocalAction`].
 //!
 //! Stateright's `max_crashes` bounds only the actors that are down at once. So the [`Storage`] counts the starts, and
 //! `within_boundary` can bound the [`crashes`] of a whole run. An actor that is down still shows its last state.
@@ -70,7 +71,8 @@ impl<M> Explorable for M where
 {
 }
 
-/// The most messages of a node to itself that wait. Without a limit, a timer that sends one would make each model infinite.
+/// The maximum number of queued messages from a node to itself. Beyond it, the oldest is delivered
+/// immediately. Without a limit, a timer that sends such a message would make the state space infinite.
 const LOOPBACKS_MAX: usize = 4;
 
 type Disk<M> = Image<<M as Machine>::Cell, <M as Machine>::Entry>;
@@ -158,8 +160,9 @@ impl<M: Explorable> MachineActor<M> {
 
     /// The actions that are possible in `state`.
     ///
-    /// They are stateright's timers. Its hash of those confuses the timers of neighbouring actors, so they must be a function of the
-    /// state.
+    /// We offer them to stateright as timers. Stateright's hash of a state does not always distinguish which
+    /// actor a timer belongs to, so it could merge different states. That is harmless as long as the timers
+    /// are determined by the `ActorState`.
     fn actions(&self, state: &ActorState<M>) -> Vec<LocalAction<M::Timer>> {
         let timers = state.ledger.timers().iter().map(|(timer, _)| timer);
         let mut actions: Vec<_> =
@@ -172,7 +175,8 @@ impl<M: Explorable> MachineActor<M> {
         actions
     }
 
-    /// Carries out the outputs that may leave. A message to the node itself waits, since an event loop may step other inputs first.
+    /// Performs the outputs that the ledger has released. A message to the node itself is queued instead of
+    /// delivered, because a real event loop may process other inputs first.
     fn release(&self, state: &mut ActorState<M>, out: &mut Out<Self>) {
         while let Some(output) = state.outputs.pop_front() {
             match output {
@@ -194,7 +198,8 @@ impl<M: Explorable> MachineActor<M> {
 
     /// Makes `next` the state of the actor, and updates its storage and its possible actions.
     fn advance(&self, state: &mut Cow<'_, ActorState<M>>, next: ActorState<M>, out: &mut Out<Self>) {
-        // Stateright skips a step that neither takes the state nor has a command.
+        // If nothing has changed, leave the `Cow` borrowed and issue no command. Stateright then recognises
+        // the step as a no-op and skips it.
         if next == **state {
             return;
         }
@@ -273,7 +278,8 @@ impl<M: Explorable> Actor for MachineActor<M> {
         if *action != LocalAction::Flush {
             self.release(&mut next, out);
         }
-        // Stateright has cancelled the action. It stays possible unless the state changes.
+        // Stateright cancels a timer when it fires. Set it again, because `advance` updates the timers only
+        // if the state has changed, and otherwise the action is still possible.
         out.set_timer(*action, model_timeout());
         self.advance(state, next, out);
     }
@@ -299,7 +305,8 @@ fn node_id(id: Id) -> NodeId {
     NodeId(usize::from(id) as u64)
 }
 
-/// Stateright never delivers a message to an actor that the model lacks.
+/// Converts a node id to an actor id. The actor need not exist, because stateright never delivers a message
+/// to an unknown actor.
 fn actor_id(id: NodeId) -> Id {
     Id::from(usize::try_from(id.0).unwrap_or(usize::MAX))
 }

@@ -19,8 +19,8 @@
 //! Together the rules imply strong eventual consistency (Shapiro et al., "Conflict-free replicated data types", 2011). No interleaving of
 //! deliveries is explored, since the rules are about sets of changes.
 //!
-//! Four changes on three replicas and two keys are the least that make sense: the nested map of a popular crate
-//! converges in all smaller histories, and diverges there.
+//! Use at least four changes, three replicas and two keys. The nested map of one popular crate converges in
+//! all smaller histories, and only diverges at that size.
 //!
 //! # Example
 //! ```
@@ -132,8 +132,8 @@ pub trait Replicated: Send + Sync + 'static {
         None
     }
 
-    /// Whether readers may see `view` while deltas are missing. `arrived` are the changes that the replica has, and `known` are these
-    /// with all that they had seen. True by default.
+    /// Whether readers may see `view` while some deltas are still missing. `arrived` are the changes that the
+    /// replica has. `known` also includes every change that their authors had seen. True by default.
     fn allows_early(
         &self,
         view: &Self::View,
@@ -144,14 +144,15 @@ pub trait Replicated: Send + Sync + 'static {
         true
     }
 
-    /// The name of an invariant that `state` violates; none by default. It is asked of each replica that has all changes which its
-    /// changes had seen, but not of the empty state.
+    /// The name of an invariant that `state` violates; none by default. It is checked for every causally
+    /// complete state, one that has all changes that its changes had seen, except the empty state.
     fn violated(&self, state: &Self::State) -> Option<&'static str> {
         let _ = state;
         None
     }
 
-    /// Whether changes must arrive after those that their replica had seen, and once: types that replicate operations.
+    /// Whether each change must be delivered exactly once, and after all changes that its author had seen.
+    /// True for operation-based CRDTs.
     fn needs_causal_order(&self) -> bool {
         false
     }

@@ -154,7 +154,7 @@ pub struct UndeliveredMessage {
 }
 
 impl Drawing {
-    /// How long the message of a row was in flight, in words; `None` if it arrived at once.
+    /// How long the message of row `at` was in flight, as text. `None` if it was lost or arrived immediately.
     #[must_use]
     pub fn delay(&self, at: usize) -> Option<String> {
         let row = self.rows.get(at)?;
@@ -174,12 +174,13 @@ impl Drawing {
     }
 }
 
-/// The label of a cycle; `moves` if something happens in it.
+/// The label for the cycle of an endless run. `moves` says whether the cycle has any actions, as opposed to a
+/// run that simply stops.
 pub(crate) const fn cycle_label(moves: bool) -> &'static str {
     if moves { "from here on, again and again:" } else { "from here on, nothing that must happen is left" }
 }
 
-/// Nanoseconds in a suitable unit.
+/// Formats nanoseconds in a suitable unit.
 pub(crate) fn duration(nanos: u64) -> String {
     let (unit, name) = match nanos {
         0..1_000 => return format!("{nanos} ns"),

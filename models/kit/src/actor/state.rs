@@ -20,9 +20,11 @@ pub struct ActorState<M: Explorable> {
     pub(super) ledger: LedgerOf<M>,
     /// The outputs that the ledger has released, and that have not left the node.
     pub(super) outputs: VecDeque<Output<M::Message, M::Notice>>,
-    /// The reads that the machine has not received: the log, the first index and the entries of each.
+    /// Completed disk reads that have not been delivered to the machine yet, each as the log, the first index
+    /// and the entries.
     pub(super) loaded: VecDeque<(LogId, u64, Vec<M::Entry>)>,
-    /// The messages to the node itself that are released, and that the machine has not received.
+    /// Messages from the node to itself that the ledger has released, but that have not been delivered to the
+    /// machine yet.
     pub(super) loopbacks: VecDeque<M::Message>,
     pub(super) storage: Arc<Storage<M>>,
 }
@@ -80,7 +82,8 @@ impl<M: Explorable> ActorState<M> {
         );
         for effect in recorder.effects {
             match effect {
-                // A timer expires at any moment, so its due time would only split states that behave alike.
+                // Store no deadline. Stateright fires a timer at any moment, so a deadline would only make
+                // equivalent states look different.
                 Effect::SetTimer { timer, .. } => self.ledger.timers_mut().set(timer, Time::ZERO),
                 effect => Context::<M>::emit(&mut self.ledger.context(Time::ZERO, || 0), effect),
             }
@@ -119,7 +122,7 @@ impl<M: Explorable> ActorState<M> {
         }
     }
 
-    /// Passes the oldest message of the node to itself to the machine.
+    /// Delivers the oldest queued message from the node to itself.
     pub(super) fn loop_back(&mut self) {
         if let Some(message) = self.loopbacks.pop_front() {
             self.step(Input::Message { from: self.id, message });

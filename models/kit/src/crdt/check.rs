@@ -1,4 +1,4 @@
-//! The search through histories as a check of a protocol.
+//! Wraps the search through CRDT histories in a `Check`, so that the command line can run it.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -120,6 +120,6 @@ impl<R: Replicated> Check for HistoryCheck<R> {
         }
     }
 
-    /// There is no world to explore by hand.
+    /// Does nothing. This check has no `World`, so there is nothing for the web explorer to show.
     fn serve_explorer(&self, _level: Level, _port: u16) {}
 }

@@ -46,20 +46,21 @@ fn failure(Violation { rule, difference, scene, .. }: Violation) -> String {
     format!("VIOLATED: {rule}{}", trace_text(&trace, Some(Ok(scene.drawing(rule)))))
 }
 
-/// A history in words, and a further replica that receives some of its changes.
+/// A violating history, rendered as text for traces and drawings. It ends with an extra, observing replica
+/// that receives the set of changes for which the rule fails.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Scene {
     pub(super) changes: Vec<SceneChange>,
-    /// The numbers of the changes that the further replica has.
+    /// The numbers of the changes that the observing replica receives.
     pub(super) arrived: Vec<usize>,
-    /// What its readers see.
+    /// What readers of the observing replica see.
     pub(super) view: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SceneChange {
     pub(super) replica: u64,
-    /// The numbers of the changes that the replica had, from 0.
+    /// The numbers of the changes that the replica had seen when it made this one, counted from 0.
     pub(super) past: Vec<usize>,
     pub(super) op: String,
     /// What readers of the replica see afterwards.
@@ -79,7 +80,8 @@ impl SceneChange {
 }
 
 impl Scene {
-    /// Each replica has a lane. A delta arrives just before the first change that has seen it.
+    /// Draws the history with one lane per replica. A history does not record when deltas arrive, so we draw
+    /// each arrival just before the first change that has seen it.
     fn drawing(&self, rule: &str) -> Drawing {
         let replicas = self.changes.iter().map(|change| change.lane() + 1).max().unwrap_or(0);
         let lane = |number| Lane { name: format!("replica {number}"), state: Vec::new() };
@@ -110,12 +112,12 @@ struct Rows<'a> {
     rows: Vec<Row>,
     /// For each change, the number of rows before its delta was sent.
     sent: Vec<usize>,
-    /// The deltas that have arrived: the change, and the lane.
+    /// The deliveries drawn so far, as pairs of a change's number and the receiving lane.
     arrived: Vec<(usize, usize)>,
 }
 
 impl Rows<'_> {
-    /// Delivers those of these changes that the lane `to` lacks.
+    /// Draws the delivery to lane `to` of each of the `changes` that it does not have yet.
     fn deliver(&mut self, changes: &[usize], to: usize) {
         for &number in changes {
             let from = self.scene.changes[number].lane();
@@ -138,7 +140,8 @@ impl Rows<'_> {
         self.sent.push(self.rows.len());
     }
 
-    /// A row has the number of the change that it belongs to, as in the trace.
+    /// Adds a row. It is labelled with the number of the change that is about to be made, so that it matches
+    /// the trace text.
     fn push(&mut self, text: String, kind: RowKind) {
         self.rows.push(Row { step: self.sent.len() + 1, text, at_ns: None, kind });
     }

@@ -1,4 +1,4 @@
-//! Changes, and who had seen which.
+//! The changes of a CRDT history, and which earlier changes each one had seen.
 
 /// A set of changes of a history: bit `i` is change `i`.
 pub(super) type Set = u32;

@@ -1,4 +1,4 @@
-//! The search through histories.
+//! Enumerates CRDT histories, and checks the rules of `crdt.rs` for every subset of their changes.
 
 pub(super) mod model;
 
@@ -110,7 +110,8 @@ pub fn random<R: Replicated>(
     for _ in 0..histories {
         let mut history = History::new(subject);
         let changes = bounds.changes.min(CHANGES_MAX);
-        // An operation without effect is drawn again, but a type may have no other left.
+        // An operation without effect adds no change, so we retry. Limit the attempts, because no operation
+        // may have an effect any more.
         for _ in 0..changes * 8 {
             if history.changes.len() == changes {
                 break;
@@ -156,7 +157,7 @@ pub(super) fn explore<R: Replicated>(
     stop: &Stop<'_>,
 ) -> Result<Explored, Violation> {
     let ops = subject.ops();
-    // The first two changes divide the work.
+    // Split the work among the threads by the first two changes of each history.
     let mut beginnings = Vec::new();
     let mut history = History::new(subject);
     history.beginnings(&ops, bounds, &mut Vec::new(), &mut beginnings)?;
@@ -188,7 +189,8 @@ pub(super) fn explore<R: Replicated>(
 /// Called for each history. Returns whether to end the search.
 pub(super) type Stop<'a> = dyn Fn() -> bool + Sync + 'a;
 
-/// One way to continue a history: the replica, what it has, and the number of the operation.
+/// One way to extend a history: the replica that makes the change, the set of changes that it has seen, and
+/// the index of the operation.
 type Choice = (u64, Set, usize);
 
 struct Made<R: Replicated> {
@@ -198,11 +200,11 @@ struct Made<R: Replicated> {
     delta: R::Delta,
 }
 
-/// A history with the states of all sets of its changes.
+/// A history, with the replica state that results from each subset of its changes.
 struct History<'a, R: Replicated> {
     subject: &'a R,
     changes: Vec<Made<R>>,
-    /// By set.
+    /// The state for each subset of `changes`, indexed by the subset's bit mask.
     states: Vec<R::State>,
     compared: u64,
 }
@@ -212,7 +214,7 @@ impl<'a, R: Replicated> History<'a, R> {
         Self { subject, changes: Vec::new(), states: vec![R::State::default()], compared: 0 }
     }
 
-    /// The changes in `set`, and all that these had seen.
+    /// The causal closure of `set`: its changes, and all changes that they had seen.
     fn closure(&self, set: Set) -> Set {
         self.within(set).fold(set, |all, (_, change)| all | change.past)
     }
@@ -231,7 +233,9 @@ impl<'a, R: Replicated> History<'a, R> {
         self.states.get(usize::try_from(set).ok()?)
     }
 
-    /// All ways to continue, up to the names of replicas: a new replica is always the next one.
+    /// All ways to extend this history by one change. Replicas are interchangeable, so we only try the first
+    /// one that has not made a change yet. A replica must have seen its own changes, and the causal past of
+    /// everything that it has seen.
     fn choices(&self, ops: &[R::Op], bounds: Bounds) -> Vec<Choice> {
         let used = self.changes.iter().map(|change| change.replica + 1).max().unwrap_or(0);
         let all: Set = (1 << self.changes.len()) - 1;
@@ -245,7 +249,8 @@ impl<'a, R: Replicated> History<'a, R> {
         choices
     }
 
-    /// Collects the histories of two changes, or of fewer if the bounds or the type allow no more.
+    /// Collects all two-change prefixes of histories, as units of work for the threads. A prefix is shorter
+    /// if the bounds or the type allow no further change.
     fn beginnings(
         &mut self,
         ops: &[R::Op],
@@ -324,7 +329,8 @@ impl<'a, R: Replicated> History<'a, R> {
         self.states.truncate(1 << self.changes.len());
     }
 
-    /// Lets `replica`, which has the changes `past`, make a change. Returns false if the operation has no effect.
+    /// Appends a change in which `replica`, having seen the changes `past`, applies `op`. Then checks the
+    /// rules for every subset that contains it. Returns false if the operation has no effect.
     fn push(&mut self, replica: u64, past: Set, op: &R::Op) -> Result<bool, Violation> {
         let number = self.changes.len();
         let own = u64::from(self.own(replica).count_ones());
@@ -344,7 +350,7 @@ impl<'a, R: Replicated> History<'a, R> {
         Ok(true)
     }
 
-    /// The state of `set` after another change has arrived.
+    /// The state of `set` after the delta of change `number` is joined into it.
     fn joined(&self, set: Set, number: usize) -> R::State {
         let mut state = self.state(set).cloned().unwrap_or_default();
         if let Some(change) = self.changes.get(number) {
@@ -353,12 +359,14 @@ impl<'a, R: Replicated> History<'a, R> {
         state
     }
 
-    /// Whether a replica of this type can have exactly these changes.
+    /// Whether a replica can have exactly the changes in `set`. If the type requires causal delivery, the set
+    /// must be causally closed.
     fn is_possible(&self, set: Set) -> bool {
         !self.subject.needs_causal_order() || self.closure(set) == set
     }
 
-    /// Checks the state of a set with the newest change.
+    /// Checks all rules for `set`, which contains the change `newest`. Its stored state received `newest`
+    /// last, so we compare that with the states in which each other change arrives last, or arrives twice.
     fn check_set(&mut self, set: Set, newest: usize) -> Result<(), Violation> {
         if !self.is_possible(set) {
             return Ok(());
@@ -424,7 +432,8 @@ impl<'a, R: Replicated> History<'a, R> {
         self.state(set).map(|state| format!("{:?}", self.subject.view(state))).unwrap_or_default()
     }
 
-    /// The history as it is printed and drawn, with a last replica that has `set`.
+    /// Renders the history for traces and drawings, with an observing replica that receives the changes in
+    /// `set`.
     fn scene(&self, set: Set) -> Scene {
         let numbers = |set: Set| self.within(set).map(|(at, _)| at).collect();
         let changes = self.within(Set::MAX).map(|(at, change)| SceneChange {

@@ -10,13 +10,13 @@ use super::{Delivery, Drawing, PhaseSpan, RowKind};
 pub const FONT_SIZE: i32 = 12;
 /// The distance between the lines of a label.
 pub const LINE_HEIGHT: i32 = 15;
-/// The most characters in a line of a label, and the most lines.
+/// The maximum size of a label: characters per line, and lines.
 const LABEL: (usize, usize) = (30, 5);
-/// The most characters in a line of a node's state.
+/// The maximum number of characters per line in a node's final state.
 const STATE_CHARS: usize = 24;
 /// The distance between a lane and its labels.
 const LABEL_GAP: i32 = 16;
-/// The height of a tag: the name of a lane, or of a phase.
+/// The height of a `Tag`, the box that shows the name of a lane or of a phase.
 const TAG_HEIGHT: i32 = 20;
 /// The height of the label of a cycle.
 const CYCLE_LABEL_HEIGHT: i32 = LINE_HEIGHT + 8;
@@ -27,7 +27,7 @@ const LANE_GAP_MIN: i32 = 130;
 
 /// An upper estimate of the width of `chars` characters.
 fn text_width(chars: usize) -> i32 {
-    // The limit prevents an overflow; no line is this long.
+    // Cap `chars` so that the multiplication cannot overflow. No real line is this long.
     i32::try_from(chars.min(10_000)).unwrap_or(0) * 29 / 4 + 1
 }
 
@@ -213,7 +213,7 @@ struct LayoutBuilder<'a> {
     labels: Vec<Vec<String>>,
     /// The lines of each lane's final state.
     states: Vec<Vec<String>>,
-    /// The width of the column of numbers.
+    /// The width of the left column, which shows each row's number and time.
     gutter: i32,
     /// The horizontal position of each lane.
     lanes: Vec<i32>,
@@ -235,7 +235,8 @@ impl<'a> LayoutBuilder<'a> {
     /// Places the lanes so far apart that all labels between them fit.
     fn place_lanes(&mut self) {
         let count = self.drawing.lanes.len();
-        // The space that every lane needs on both sides.
+        // The horizontal space that a lane needs on each side for what is centred on it: its phase tags and
+        // its final state.
         let half = |lane: usize| {
             let bands = self.drawing.phases.iter().filter(|stretch| stretch.lane == lane);
             let tags = bands.map(|stretch| text_width(stretch.phase.label.chars().count()) + 14);
@@ -347,7 +348,7 @@ impl<'a> LayoutBuilder<'a> {
         rows
     }
 
-    /// The bar along the cycle, below its label.
+    /// Places the bar that marks the repeating rows of an endless run, and the label above those rows.
     fn cycle(&self, rows: &[PlacedRow], first: i32) -> Option<(Rect, Text)> {
         let from = self.drawing.cycle?;
         let bottom = |row: &PlacedRow| row.rect.y + row.rect.h;
@@ -416,8 +417,8 @@ impl<'a> LayoutBuilder<'a> {
         PlacedPhase { rect, hue: stretch.phase.hue }
     }
 
-    /// Short lines in the direction of the receiver, for messages that never arrive. Lines from the same row are spread
-    /// out.
+    /// Places a short stub, pointing towards the receiver, for each message that never arrives. Stubs that
+    /// start at the same point are fanned out so that they don't overlap.
     fn place_undelivered(&self, rows: &[PlacedRow], first: i32) -> Vec<Line> {
         let stubs = &self.drawing.undelivered;
         let line = |(at, stub): (usize, &super::UndeliveredMessage)| {
@@ -436,7 +437,8 @@ impl<'a> LayoutBuilder<'a> {
     }
 }
 
-/// The lane of a row's label, and whether the label is to its left: on the side from which a message comes.
+/// The lane next to which a row's label goes, and whether it goes on the left. A message is labelled at its
+/// receiver, on the side from which the arrow comes.
 fn side(what: &RowKind) -> (usize, bool) {
     match what {
         RowKind::Message { from, to, .. } => (*to, from < to),

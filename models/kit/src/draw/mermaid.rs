@@ -59,7 +59,7 @@ impl Drawing {
         text
     }
 
-    /// The phases that begin after `from` rows.
+    /// Writes a note for each phase that begins after the first `from` rows.
     fn write_phases(&self, from: usize, text: &mut String) {
         for stretch in self.phases.iter().filter(|stretch| stretch.from == from) {
             let _ = writeln!(text, "    Note over N{}: {}", stretch.lane, escaped(&stretch.phase.label));
@@ -83,7 +83,8 @@ fn escaped(text: &str) -> String {
     out
 }
 
-/// Text for a comment, without line ends and directives.
+/// Makes `text` safe for a Mermaid comment. A line break would end the comment, and braces could turn it into
+/// a directive.
 fn comment(text: &str) -> String {
     text.chars().map(|c| if c.is_control() || matches!(c, '{' | '}') { ' ' } else { c }).collect()
 }

@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use super::layout::{FONT_SIZE, LINE_HEIGHT, Layout, Line, PlacedLane, PlacedRow, Rect, Tag, Text};
 use super::{Delivery, Drawing, LocalKind, RowKind};
 
-/// The colours for dark pages.
+/// The embedded style sheet: fonts, hover effects, and the colours for dark pages.
 const STYLE: &str = "\
 .quorate-trace text{font-family:'DejaVu Sans Mono','Liberation Mono',ui-monospace,Menlo,Consolas,monospace;white-space:pre}\
 .quorate-trace .q-label{paint-order:stroke;stroke-width:4px;stroke-linejoin:round}\
@@ -104,7 +104,8 @@ pub(super) fn escaped(text: &str) -> String {
 
 /// The colour for `hue` in degrees: dark enough for white text, and bright enough for a dark page.
 fn colour(hue: u16) -> String {
-    // Saturation 50 %, lightness 40 %: each part is between `LEAST` and `LEAST + CHROMA` of 255.
+    // HSL to RGB at 50% saturation and 40% lightness. Each channel then lies between `LEAST` and
+    // `LEAST + CHROMA`, out of 255.
     const LEAST: u16 = 51;
     const CHROMA: u16 = 102;
     let hue = hue % 360;
@@ -193,7 +194,7 @@ impl SvgWriter {
         }
     }
 
-    /// The stub of a message that never arrived.
+    /// Draws the dotted stub of a message that never arrived.
     fn undelivered(&mut self, says: &str, line: &Line) {
         self.tag("g class=\"q-stub\"");
         self.title(says);
@@ -203,7 +204,7 @@ impl SvgWriter {
         self.line("</g>");
     }
 
-    /// The arrow of a message, with its head or its cross.
+    /// Draws the arrow of a message. It ends in a head, or in a cross if the message was lost.
     fn arrow(&mut self, row: &super::Row, placed: &PlacedRow) {
         let (Some(line), RowKind::Message { delivery, .. }) = (placed.arrow, &row.kind) else { return };
         self.tag("g class=\"q-arrow\"");
@@ -225,13 +226,14 @@ impl SvgWriter {
         self.line("</g>");
     }
 
-    /// The head of an arrow, `back` pixels before the arrow's end.
+    /// Draws an arrowhead `back` pixels before the end of `line`.
     fn arrow_head(&mut self, line: Line, back: f64) {
         let ((x1, y1), (x2, y2)) = (line.from, line.to);
         let (dx, dy) = (f64::from(x2 - x1), f64::from(y2 - y1));
         let length = dx.hypot(dy).max(1.0);
         let (ux, uy) = (dx / length, dy / length);
-        // The head ends beside the lane's coloured bar, not on it.
+        // Pull the tip back by another 4 pixels, so that it touches the lane's coloured bar instead of
+        // overlapping it.
         let tip = (f64::from(x2) - ux * (back + 4.0), f64::from(y2) - uy * (back + 4.0));
         let base = (tip.0 - ux * 9.0, tip.1 - uy * 9.0);
         let mut points = String::new();
@@ -248,7 +250,7 @@ impl SvgWriter {
         }
     }
 
-    /// An event: number, mark, description, and the phase that begins with it.
+    /// Draws one row: its number, its icon, its description, and the tag of a phase that begins there.
     fn step(&mut self, number: usize, row: &super::Row, placed: &PlacedRow) {
         self.tag(&format!("g class=\"q-step\" data-step=\"{number}\""));
         self.title(&format!("{number}. {}", row.text));
@@ -277,7 +279,7 @@ impl SvgWriter {
         self.line("</g>");
     }
 
-    /// The mark for the kind of an event.
+    /// Draws the icon for an event at one node, such as a clock for a timer.
     fn mark(&mut self, mark: LocalKind, (x, y): (i32, i32)) {
         let round = |out: &mut Self| {
             out.line(&format!(
@@ -324,7 +326,8 @@ impl SvgWriter {
         }
     }
 
-    /// The names above, the final states below, and the violated property.
+    /// Draws the text around the diagram: the title and node names above, the final states below, and the
+    /// violated property.
     fn labels(&mut self, layout: &Layout) {
         self.text_lines(&layout.title, "q-ink", INK, " font-weight=\"bold\"");
         if let Some((_, words)) = &layout.cycle {

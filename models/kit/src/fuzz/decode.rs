@@ -12,9 +12,10 @@ use super::Outcome;
 use super::frame::crc32;
 use super::subject::{MachineOf, Subject};
 
-/// The most edits of an encoding.
+/// The maximum number of byte edits that we apply to a valid encoding.
 const EDITS_MAX: u8 = 3;
-/// The longest storage location that is bound to a checksum, in bytes.
+/// The maximum length of a `place`, the bytes that name where a value is stored and that its checksum also
+/// covers.
 const PLACE_MAX: usize = 16;
 
 /// A type that can be decoded.
@@ -122,7 +123,8 @@ pub fn seal_round_trip<T: ArbitraryData>(bytes: &[u8]) -> Result<Option<T>, Stri
     if wire::decode_with_checksum::<T>(&sealed, &place).as_ref() != Ok(&value) {
         return Err(format!("{value:?} is not decoded to the same value at {place:?}"));
     }
-    // At another location it must be rejected: the checksum always detects a difference within 32 bits.
+    // Decoding at a different location must fail the checksum. We flip a single bit of the location, which a
+    // CRC-32 always detects.
     let mut elsewhere = place.clone();
     elsewhere.first_mut().into_iter().for_each(|byte| *byte ^= 1);
     if elsewhere != place
@@ -132,8 +134,8 @@ pub fn seal_round_trip<T: ArbitraryData>(bytes: &[u8]) -> Result<Option<T>, Stri
     }
     let mut body = sealed.split_off(sealed.len().saturating_sub(4));
     std::mem::swap(&mut body, &mut sealed);
-    // Edited bytes with a new checksum must decode like the plain bytes. Edited bytes with the old checksum must be
-    // rejected.
+    // Now corrupt the body in two ways. With a recomputed checksum, it must decode exactly like the same
+    // bytes without a checksum. With the old checksum, it must be rejected.
     let before = body.clone();
     edits.iter().for_each(|edit| edit.apply(&mut body));
     let damaged = [body.as_slice(), &sealed].concat();
@@ -176,7 +178,8 @@ fn to_json<T: Data>(value: &T) -> Result<String, String> {
     serde_json::to_string(value).map_err(|error| format!("{error}: {value:?}"))
 }
 
-/// Draws edits, and the value that they apply to. The first byte determines the number of edits.
+/// Generates a list of edits, and the value to whose encoding they will be applied. The first byte determines
+/// the number of edits.
 fn arbitrary_edits<T>(
     u: &mut Unstructured<'_>,
     draw: impl FnOnce(&mut Unstructured<'_>) -> Drawn<T>,

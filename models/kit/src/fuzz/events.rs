@@ -1,7 +1,8 @@
 //! Lists the events of a failed run of one machine.
 //!
-//! The bytes of an input mean something else once a type gains a variant, so a failure must be readable without them. Formatting
-//! each event would slow the fuzzer down. So a run that has failed is repeated, and only the repetition records its events.
+//! A fuzzer's input bytes decode differently as soon as a type gains a variant, so a failure report must make
+//! sense without them. But formatting every event would slow the fuzzer down. So we repeat a run after it has
+//! failed, and record the events only then.
 
 use std::cell::RefCell;
 use std::fmt::{self, Write as _};
@@ -15,10 +16,11 @@ thread_local! {
     static EVENTS: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
 }
 
-/// Returns the result of `run`, which must be deterministic. Adds its events to an error.
+/// Returns the result of `run`, which must be deterministic. If it fails, runs it again and appends the list
+/// of its events to the error.
 ///
 /// # Panics
-/// If `run` panics: with the place and the message of that panic, and the events.
+/// If `run` panics. The message has the location and text of that panic, and the events.
 pub(super) fn explained<T>(run: &dyn Fn() -> Result<T, String>) -> Result<T, String> {
     match catch_panic(run) {
         Some(Ok(value)) => Ok(value),

@@ -6,13 +6,13 @@ use quorate::wire::frame::{self, Address, Decoder, Expected, FrameError, HEADER_
 
 use super::Outcome;
 
-/// The receiver's limit, in bytes of body.
+/// The largest frame body that the receiver accepts, in bytes.
 const BODY_MAX: u32 = 48;
 const EXPECTED: Expected = Expected { cluster: ClusterId(7), receiver: NodeId(2), max_body: BODY_MAX };
-/// The most pieces of a stream.
+/// The maximum number of `Piece`s in a generated stream.
 const PIECES_MAX: usize = 12;
 
-/// The content of bodies.
+/// The message type in the frames' bodies.
 type Message = Vec<u8>;
 
 /// Whether frames from `sender` are accepted.
@@ -172,7 +172,7 @@ impl Piece {
         let start = stream.len();
         let address = |sender| Address { cluster: EXPECTED.cluster, sender, receiver: EXPECTED.receiver };
         match self {
-            // A message above the limit is refused by the encoder, and nothing is sent.
+            // Ignore the error for a message above `BODY_MAX`. The encoder then adds nothing to the stream.
             Self::Frame(sender, message) => {
                 _ = frame::encode(address(NodeId(u64::from(sender % 4))), &message, BODY_MAX, stream);
             }
@@ -187,7 +187,7 @@ impl Piece {
     }
 }
 
-/// Builds a frame by hand.
+/// Builds a frame without the encoder, so that `field` can have an invalid value under a valid checksum.
 fn frame_with_field(field: Field, body: &[u8]) -> Vec<u8> {
     let mut front = [*b"QRTE", [1, 0, 0, 0], u32::try_from(body.len()).unwrap_or(0).to_le_bytes()];
     let mut back = [EXPECTED.cluster.0, 1, EXPECTED.receiver.0].map(u64::to_le_bytes);

@@ -51,7 +51,8 @@ pub fn image(bytes: &[u8]) -> Outcome {
     Ok(applied)
 }
 
-/// Draws a record that usually fits the disk, or nearly does.
+/// Generates a record whose index is usually valid for the log in `plain`, or close to valid, so that we
+/// exercise the edge cases.
 fn record(u: &mut Unstructured<'_>, plain: &ReferenceDisk) -> Drawn<Record<u16, u16>> {
     let (cell, log) = (CellId(u.int_in_range(0..=IDS - 1)?), LogId(u.int_in_range(0..=IDS - 1)?));
     let near = |u: &mut Unstructured<'_>, at: u64| {
@@ -89,7 +90,8 @@ struct ReferenceLog {
     entries: BTreeMap<u64, u16>,
     /// The lowest index that the log may still contain.
     first: u128,
-    /// The index of the next entry. Beyond the range of 64 bits, nothing can be appended.
+    /// The index of the next entry. It is a `u128` so that it can pass `u64::MAX`, after which nothing can be
+    /// appended.
     end: u128,
 }
 
@@ -98,7 +100,7 @@ impl ReferenceDisk {
         match *record {
             Record::Put { cell, value } => _ = self.cells.insert(cell, value),
             Record::Remove { cell } => _ = self.cells.remove(&cell),
-            // All entries or none: the log is replaced once each of them fits.
+            // An append is atomic, so we work on a copy of the log and store it only if every entry fits.
             Record::Append { log: name, index, ref entries } if !entries.is_empty() => {
                 let fresh =
                     || ReferenceLog { first: index.into(), end: index.into(), ..ReferenceLog::default() };

@@ -21,7 +21,8 @@ const EFFECTS_MAX: usize = 6;
 /// The number of timers.
 const TIMERS: u8 = 6;
 
-/// A machine whose records and outputs are numbered in the order of emission. It never takes a step.
+/// A dummy machine that only supplies the ledger's types, and is never stepped. Its records and outputs are
+/// serial numbers, so that we can check their order.
 #[derive(Clone, Debug)]
 struct Numbered;
 
@@ -78,7 +79,7 @@ pub fn ledger_state(bytes: &[u8]) -> Outcome {
     while read.expire(Time(u64::MAX)).is_some() {}
     let records = read.pending().filter(|held| matches!(held, PendingEffect::Record(_))).count();
     let outputs = read.pending().count() - records;
-    // The batch that was being written when the ledger was encoded is lost, so its records are pending again.
+    // Decoding forgets which batch was being written, so a new batch must cover all pending records.
     let Some(batch) = read.begin_batch(usize::MAX) else { return Ok(left + 1) };
     if batch.records() != records || read.batch().count() != records {
         return Err(format!("a batch of {} of {records} records", batch.records()));
@@ -103,7 +104,8 @@ enum DriverAction {
     TakeOutputs(usize),
     Clock(u64),
     Expire,
-    /// Chooses one of `upto`, from a drawn number.
+    /// Calls `Context::choose`. The fields are the random number that the driver supplies, and the number of
+    /// alternatives.
     Choose(u32, u32),
     /// Encodes and decodes the ledger.
     Reload,
@@ -273,7 +275,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Once everything is durable, every output must have left. After a failed write, pending outputs must never leave.
+    /// Flushes everything at the end of a run. All outputs must then have left, unless a write has failed, in
+    /// which case the outputs behind it must stay pending forever.
     fn finish(&mut self) -> Result<(), String> {
         self.act(&DriverAction::Complete)?;
         self.act(&DriverAction::Begin(usize::MAX))?;

@@ -11,9 +11,10 @@ use super::start::run_target;
 use super::steps::{DiskOrigin, Harness};
 use super::subject::{DiskOf, MachineOf, Subject, recover};
 
-/// The most records that change a disk of the machine itself.
+/// The maximum number of random records that we apply on top of a disk that the machine wrote itself.
 const CHANGES_MAX: usize = 4;
-/// The range of cells and logs that such a change is mapped to, and of indices in a log.
+/// Those random records are confined to this many cells, logs and log indices, so that they are likely to hit
+/// existing data.
 const CELLS: u8 = 3;
 const LOGS: u8 = 2;
 const INDICES: u64 = 8;
@@ -55,7 +56,8 @@ where
     for _ in 0..u.int_in_range(0..=CHANGES_MAX)? {
         let mut change: RecordOf<MachineOf<S>> = u.arbitrary()?;
         clamp_ids(&mut change);
-        // A record that the disk refuses was never written.
+        // Skip a record that does not apply. A real store would have rejected it, so it could not be on a
+        // disk.
         _ = disk.apply(change);
     }
     if u.ratio(1, 8)? {
@@ -77,19 +79,20 @@ fn clamp_ids<V, E>(change: &mut Record<V, E>) {
     }
 }
 
-/// The part of a disk that recovery can see: its cells and entries. An emptied log that continues at another index
-/// looks like one that was never written; the store refuses the first append to it.
+/// Rebuilds `disk` from only what recovery can read: its cells and entries. An emptied log also remembers its
+/// next index, but to recovery it looks like a log that was never written. We drop that index, because the
+/// disk would otherwise reject the machine's first append.
 fn visible_to_recovery<S: Subject>(disk: &DiskOf<S>) -> DiskOf<S> {
     let mut seen = Image::default();
     for cell in (0..=u8::MAX).map(CellId) {
         if let Some(value) = disk.get(cell) {
-            // A cell always fits.
+            // `Put` cannot fail.
             _ = seen.apply(Record::Put { cell, value: value.clone() });
         }
     }
     for log in (0..=u8::MAX).map(LogId) {
         let mut entries = disk.log(log);
-        // An entry beyond the range of 64 bits does not fit.
+        // This fails only for an entry at the very end of the 64-bit index range, which we then leave out.
         _ = entries.try_for_each(|(index, entry)| seen.apply(Record::append(log, index, entry.clone())));
     }
     seen

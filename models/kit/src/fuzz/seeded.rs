@@ -56,7 +56,8 @@ pub fn assert_walks_hold<S: Spec>(
             }
         };
         note(&start);
-        // A walk can spend its whole budget of faults within its first few dozen actions.
+        // A walk tends to spend its whole fault budget within its first few dozen actions. So for odd seeds
+        // we hold back crashes and duplicates until a random point, to let them hit later states too.
         let calm_choices = if seed % 2 == 0 { 0 } else { to_usize(rng.below(actions_max as u64)) };
         let choices = (0..actions_max).map(|_| u16::try_from(rng.below(1 << u16::BITS)).unwrap_or(0));
         let walk =

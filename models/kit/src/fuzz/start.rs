@@ -1,4 +1,5 @@
-//! Finds a target whose machine never starts. Each of its inputs would pass without a single step.
+//! Detects a vacuous fuzz target: one in which no input produces a valid configuration, so that every input
+//! passes without the machine taking a single step.
 
 use std::any::type_name;
 use std::collections::BTreeSet;
@@ -10,11 +11,13 @@ use super::events::explained;
 use super::subject::{Subject, recover};
 use crate::simulate::Rng;
 
-/// How many random inputs are tried. A configuration that is valid once in 500 draws is missed with a probability of 1 in 10^14.
+/// How many random inputs `check_drawable` tries. If one input in 500 gives a valid configuration, the chance
+/// of missing them all is about 1 in 10^14.
 const PROBES: u64 = 1 << 14;
 const PROBE_BYTES: usize = 512;
 
-/// Runs one input of a target, and explains its failure. `run` returns `None` if the input yields no machine.
+/// Runs one input of a fuzz target, and adds the list of events to any failure. `run` returns `None` if the
+/// input does not produce a machine. We then check that some other input does.
 pub(super) fn run_target<S: Subject, T: Default>(
     run: &dyn Fn() -> Result<Option<T>, String>,
 ) -> Result<T, String> {
@@ -24,10 +27,11 @@ pub(super) fn run_target<S: Subject, T: Default>(
     }
 }
 
-/// Call this after an input has yielded no machine. The answer depends only on `S`, so an input still determines its run.
+/// Checks that some random input produces a machine of `S`. Called when the fuzzer's input did not. The
+/// result depends only on `S`, so the outcome of each input stays reproducible.
 ///
 /// # Errors
-/// No random input yields one either.
+/// None of `PROBES` random inputs produces a machine.
 fn check_drawable<S: Subject>() -> Result<(), String> {
     static DRAWABLE: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
     let known = || DRAWABLE.lock().unwrap_or_else(PoisonError::into_inner);

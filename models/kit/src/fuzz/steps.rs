@@ -16,9 +16,11 @@ use super::events::{self, record_input};
 use super::start::run_target;
 use super::subject::{DiskOf, MachineOf, Subject, draw_input, label, recover};
 
-/// The most inputs that a machine's own driver delivers after the last event, while requests are unanswered.
+/// At the end of a run, the maximum number of queued inputs and request timeouts that we deliver while
+/// requests are still unanswered.
 const FINAL_INPUTS_MAX: usize = 1000;
-/// The most effects of one step: far more than the small limits of a fuzzed machine allow.
+/// A step with more effects than this counts as a violation. The small limits of a fuzzed machine should keep
+/// it far below.
 const EFFECTS_MAX: usize = 1 << 12;
 
 /// Counts of events, to see whether a run or a corpus reaches anything.
@@ -110,7 +112,8 @@ pub(super) enum DiskOrigin {
 }
 
 impl DiskOrigin {
-    /// Checks the invariants of a machine, and its limits if it wrote its state itself.
+    /// Checks the invariants of a machine. Its size limits are checked only for `Own`, because another writer
+    /// may have stored more than they allow.
     pub(super) fn check<S: Subject>(self, subject: &S, machine: &MachineOf<S>) -> Result<(), String> {
         subject.check_invariants(machine)?;
         if self == Self::Own { subject.check_limits(machine) } else { Ok(()) }
@@ -123,16 +126,17 @@ pub(super) struct Harness<'s, S: Subject> {
     machine: S::Machine,
     ledger: LedgerOf<S::Machine>,
     now: Time,
-    /// The durable content.
+    /// The content of the disk, with only the durable records applied.
     disk: DiskOf<S>,
-    /// The content once every emitted record is durable.
+    /// What `disk` will contain once every record emitted so far is durable.
     emitted: DiskOf<S>,
     applied: u64,
     disk_origin: DiskOrigin,
-    /// The most entries that the driver reads back at once.
+    /// The maximum number of entries that the driver returns for one read, so that machines also see partial
+    /// reads.
     load_max: usize,
     inbox: VecDeque<InputOf<S::Machine>>,
-    /// The number of answers that each request since the last restart still expects.
+    /// For each request key, how many answers are still due. A crash clears it.
     awaited: BTreeMap<S::RequestKey, u64>,
     tally: Tally,
 }
@@ -169,7 +173,7 @@ impl<'s, S: Subject> Harness<'s, S> {
     pub(super) fn run(&mut self, u: &mut Unstructured<'_>) -> Result<Tally, String> {
         while !u.is_empty() {
             let circumstances = Circumstances::of_next_input(u);
-            // Drawing an event may use up the bytes.
+            // Generating an event can fail, for example when the bytes run out. That simply ends the run.
             let Ok(happening) = self.arbitrary_event(u) else { break };
             self.handle_event(happening, circumstances)?;
         }
@@ -203,7 +207,8 @@ impl<'s, S: Subject> Harness<'s, S> {
             Event::Input(input, now, choices) => {
                 self.now = now;
                 if !circumstances.admits(self.subject, &mut self.machine, &input) {
-                    // The machine may remember its refusal.
+                    // The message was rejected, but `admit_message` takes `&mut self` and may have changed
+                    // the machine. So check the machine as we do after a step.
                     self.disk_origin.check(self.subject, &self.machine)?;
                     return self.machine.check_durable_state(&self.emitted).map_err(str::to_owned);
                 }
@@ -282,7 +287,8 @@ impl<'s, S: Subject> Harness<'s, S> {
                     return Err("a message of the node to itself was sent to the network".to_owned());
                 }
                 Output::Send { message, .. } => {
-                    // An event loop calls these for each message, so they must not panic either.
+                    // A real event loop calls these methods for each outgoing message. We call them only to
+                    // check that they don't panic.
                     let _ = self.machine.origin();
                     let _ = S::Machine::is_urgent(&message);
                     let _ = S::Machine::for_peer(message.clone(), Capabilities::NONE);
@@ -336,7 +342,8 @@ impl<'s, S: Subject> Harness<'s, S> {
         Some(Input::Timer(timer))
     }
 
-    /// Once everything is durable, and the driver has delivered what the machine waits for, every request must be answered.
+    /// Ends a run: flushes all records, and delivers queued inputs and request timeouts. After that, every
+    /// request must have been answered.
     fn finish(&mut self) -> Result<(), String> {
         self.load_max = usize::MAX;
         self.flush_all()?;
@@ -362,7 +369,7 @@ fn recover_checked<S: Subject>(subject: &S, disk: &DiskOf<S>, applied: u64) -> R
     Ok(machine)
 }
 
-/// `what` after the name of the machine: for example, `Coordinator::Begun`.
+/// Prefixes `what` with the machine's type name, as in `Coordinator::Begun`.
 fn of_machine<S: Subject>(what: &str) -> String {
     let path = type_name::<MachineOf<S>>();
     let path = path.split_once('<').map_or(path, |(path, _)| path);

@@ -13,7 +13,8 @@ use quorate::time::Time;
 use super::circumstances::Circumstances;
 use super::events::{record, record_input};
 
-/// The most steps before the last restart, and the most of their records that became durable.
+/// Limits for `disk_of_earlier_run`: how many steps that run takes, and how many of its records become
+/// durable.
 const EARLIER_STEPS_MAX: usize = 24;
 const EARLIER_RECORDS_MAX: usize = 32;
 
@@ -165,7 +166,7 @@ macro_rules! answers_by_id {
 pub fn label(value: &impl Debug) -> String {
     let text = format!("{value:#?}");
     let variant = text.split(|at: char| !at.is_alphanumeric()).next().unwrap_or_default();
-    // The value's own fields are indented once.
+    // In `{:#?}` output, the top-level fields are the lines that are indented by exactly four spaces.
     let fields = text.lines().filter_map(|line| line.strip_prefix("    "));
     let named = fields.filter(|field| !field.starts_with(' ')).filter_map(|field| {
         let field = field.trim_end_matches(',');
@@ -235,8 +236,8 @@ pub fn disk_of_earlier_run<S: Subject>(subject: &S, u: &mut Unstructured<'_>) ->
     Ok((disk, applied))
 }
 
-/// Draws an input, and draws again after a failure. An input of an uninhabited type, such as a timer of the type `Never`, always
-/// fails, and must not end the run.
+/// Generates an input for the machine, retrying after a failure. `Arbitrary` always fails for a variant with
+/// an uninhabited type, such as a timer of type `Never`, and picking such a variant must not end the run.
 pub(super) fn draw_input<S: Subject>(
     subject: &S,
     machine: &MachineOf<S>,
@@ -245,7 +246,8 @@ pub(super) fn draw_input<S: Subject>(
     loop {
         let remaining = u.len();
         let drawn = subject.arbitrary_input(machine, u);
-        // A draw that has consumed no bytes would fail in the same way again.
+        // Retry only if the failed attempt consumed bytes. Otherwise the next one would fail in the same way,
+        // forever.
         if drawn.is_ok() || u.len() == remaining {
             return drawn;
         }

@@ -16,11 +16,14 @@ use crate::spec::Spec;
 use crate::walk::{Walk, violation_text};
 use crate::world::{Limits, Rules};
 
-/// Describes how `walk` violates `property`, and writes the files that the text names.
+/// Builds the failure message for a `walk` that violates `property`. Also writes a trace file and a drawing,
+/// whose paths are in the message.
 pub(super) fn failure_text<S: Spec>(rules: &Rules<S>, walk: &Walk<S>, property: &'static str) -> String {
     let rules = &rules.for_traces_of_walks();
     let short = AnyTrace::of::<S>(&walk.short_trace(rules, property));
-    // The command line replays under the usual rules, and a fuzz target may have turned symmetry off.
+    // The command line replays a trace file under the default rules, but the fuzz target may have turned
+    // symmetry reduction off, which can change the initial worlds. So translate the trace to the default
+    // rules if we can.
     let usual = Rules::new(rules.spec().clone(), *rules.limits()).for_traces_of_walks();
     match translated(&short, rules, &usual, property) {
         Some(trace) => described(&usual, &usual, trace, property, walk.steps()),
@@ -28,8 +31,8 @@ pub(super) fn failure_text<S: Spec>(rules: &Rules<S>, walk: &Walk<S>, property: 
     }
 }
 
-/// The same trace with the names of nodes and the index that its initial world has under the rules `to`. `None` if it does not
-/// violate `property` there.
+/// Converts `trace` from the rules `from` to the rules `to`, under which its initial world may have another
+/// index and renamed nodes. Returns `None` if the converted trace does not violate `property`.
 fn translated(trace: &AnyTrace, from: &dyn AnyRules, to: &dyn AnyRules, property: &str) -> Option<AnyTrace> {
     let (start, renaming) = to.canonicalize_with_renaming(&from.initial_world(trace.origin)?);
     let origin = to.initial_worlds().iter().position(|world| world.fingerprint() == start.fingerprint())?;
@@ -43,7 +46,8 @@ fn translated(trace: &AnyTrace, from: &dyn AnyRules, to: &dyn AnyRules, property
     to.violates_named(property, &to.last_world(&trace)?).then_some(trace)
 }
 
-/// `replayer` is `rules` too. `steps` is the length of the walk before it was shortened to `trace`.
+/// Describes the shortened `trace`, and saves its files. `rules` and `replayer` are the same object, seen
+/// through two traits. `steps` is the length of the walk before it was shortened.
 fn described(
     rules: &dyn AnyRules,
     replayer: &dyn Replayer,
@@ -51,7 +55,8 @@ fn described(
     property: &'static str,
     steps: usize,
 ) -> String {
-    // A limit that is not set would be replaced by that of the world in which the trace is replayed.
+    // Write "unlimited" as `u64::MAX` instead of leaving a limit unset. A replay fills in unset limits from
+    // the world that it runs in, which could reject actions of this trace.
     let any = Some(u64::MAX);
     let unlimited =
         Limits { requests: any, ticks: any, drift: any, ..Limits::faults(u64::MAX, u64::MAX, u64::MAX) };
@@ -75,8 +80,8 @@ fn described(
     text
 }
 
-/// Writes a file into the temporary directory. Its name depends on its content, because a fuzzer meets one failure many times
-/// while it shortens an input.
+/// Writes `content` to a file in the temporary directory, named after its hash. A fuzzer hits the same
+/// failure many times while it minimises an input, and this avoids a new file each time.
 fn save(content: &str, extension: &str) -> io::Result<PathBuf> {
     let mut number = fingerprint(content);
     loop {

@@ -1,4 +1,5 @@
-//! Finds the gaps of a fuzzed world. Its inputs would pass only because steps are withheld, or have no effect.
+//! Detects a fuzzed world that tests nothing, or less than it seems to, because its steps are withheld or
+//! have no effect. `gaps.rs` defines the *gaps* that we look for.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -9,19 +10,22 @@ use crate::gaps::{add_gaps, remedy};
 use crate::report::{Report, Verdict};
 use crate::world::Withheld;
 
-/// A world with more states than this passes for active, even if no machine acts in the first ones.
+/// `check_active` gives up after this many states, and then assumes that the world is fine.
 const STATES_MAX: usize = 1024;
 
 const INACTIVE: &str = "VACUOUS: no input can make a machine of this world act. Offer a request or set a timer on which a machine \
                         acts, and raise the limits and bounds that withhold its steps";
 
-/// A gap that some step under these rules has shown, with its remedy.
+/// The message for a gap that a single step computed under `rules` has proved, such as a send to an unknown
+/// node. `None` if there is no such gap.
 pub(super) fn gap_of_steps(rules: &dyn AnyRules) -> Option<String> {
-    // The other gaps mean that something never happens, which one input cannot show.
+    // Leave out the `Sometimes` gaps. They say that something never happens, which a single fuzzer input
+    // cannot show.
     first_gap(rules, &[Kind::Always])
 }
 
-/// As [`gap_of_steps`], after many long walks. Those also show a clock that never moves.
+/// Like [`gap_of_steps`], for use after many long walks. Those can also show that something never happens,
+/// such as a clock that never moves.
 pub(super) fn gap_of_walks(rules: &dyn AnyRules) -> Option<String> {
     first_gap(rules, &[Kind::Always, Kind::Sometimes])
 }
@@ -34,10 +38,12 @@ fn first_gap(rules: &dyn AnyRules, kinds: &[Kind]) -> Option<String> {
     Some(format!("{}\n{}", verdict.text(), remedy(verdict).unwrap_or_default()))
 }
 
-/// Call this after an input in which no machine has acted. The answer depends only on the rules, so an input still determines its run.
+/// Checks, by a small breadth-first search, that some machine in this world can make progress. Called when
+/// none did for the fuzzer's input. The result depends only on the rules, so the outcome of each input stays
+/// reproducible.
 ///
 /// # Errors
-/// A search of all states finds no such step either.
+/// The search visited all states, and no machine made progress in any of them.
 pub(super) fn check_active(rules: &dyn AnyRules) -> Result<(), String> {
     let rules = rules.with_empty_caches();
     let mut queue = VecDeque::from(rules.initial_worlds());
@@ -45,13 +51,15 @@ pub(super) fn check_active(rules: &dyn AnyRules) -> Result<(), String> {
     let states_max = seen.len() + STATES_MAX;
     let mut has_moved = false;
     while let Some(world) = queue.pop_front() {
-        // A violation ends a path early, and some input will report it.
+        // Give the world the benefit of the doubt if it is too large to search. Also stop at a violation,
+        // which hides the states behind it. The fuzzer will report that violation itself.
         if seen.len() > states_max || rules.violated(&world).is_some() {
             return Ok(());
         }
         let mut successors = Vec::new();
         rules.successors(&world, &mut successors, &mut Withheld::new());
-        // A step counts as progress even if `in_flight` then withholds it.
+        // `has_progress` alone is not enough, because it is also set by a step that the `in_flight` limit
+        // then withholds. So we also require that some successor differs from its parent.
         has_moved |= successors.iter().any(|next| next.fingerprint() != world.fingerprint());
         if has_moved && rules.step_facts().has_progress {
             return Ok(());

@@ -53,14 +53,16 @@ pub fn world_from_bytes<S: Spec>(
     checked_walks(&Rules::new(spec, limits).without_symmetry(), u.take_rest())
 }
 
-/// Runs an input, and fails for a violation, or for a gap that one of its steps shows.
+/// Runs one fuzzer input. Fails if it violates a property, or if one of its steps reveals a gap (see
+/// `gaps.rs`).
 fn checked_walks<S: Spec>(rules: &Rules<S>, bytes: &[u8]) -> Outcome {
     skipped::mention(rules, skipped::BY_WALK);
     let steps = steps_without_violation(rules, bytes)?;
     if gap_of_steps(rules).is_none() {
         return Ok(steps);
     }
-    // The rules remember the steps of earlier inputs too, and those must not decide the outcome of this one.
+    // `rules` also remembers the steps of earlier inputs, so the gap may come from one of those. Run this
+    // input again under fresh rules, so that its outcome depends only on its own bytes.
     let unused = rules.with_empty_caches();
     let steps = steps_without_violation(&unused, bytes)?;
     gap_of_steps(&unused).map_or(Ok(steps), Err)
@@ -77,7 +79,9 @@ fn steps_without_violation<S: Spec>(rules: &Rules<S>, bytes: &[u8]) -> Outcome {
     Ok(steps)
 }
 
-/// The first walk does not depend on the number of initial worlds, so a corpus retains its meaning when a spec gains some.
+/// The walks for one input: one from the first initial world, and, if there are others, a second from the one
+/// that the first two bytes select. The first walk does not depend on the number of initial worlds, so a
+/// corpus stays useful when a spec gains more.
 fn walks<S: Spec>(rules: &Rules<S>, bytes: &[u8]) -> Vec<Walk<S>> {
     let worlds = rules.starts_of_walks();
     let walk = |start: usize, bytes: &[u8]| {

@@ -150,7 +150,8 @@ impl Determinism {
     }
 }
 
-/// No code of the user runs under these locks, so a poisoned value is consistent.
+/// Locks `mutex`, ignoring poisoning. The state machine, which may panic, never runs under these locks, so
+/// the data is always consistent.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

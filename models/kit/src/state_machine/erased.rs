@@ -1,4 +1,4 @@
-//! Values whose type the checker does not know.
+//! Type-erased values of a model, so that the checker is compiled once for all models.
 
 use std::any::Any;
 use std::cmp::Ordering;
@@ -11,17 +11,19 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::hash::fingerprint;
 
-/// The bounds of every part of a model. Values with equal hashes count as equal, so the hash must cover all that matters.
-/// Hash the fields of a state, not its snapshot: otherwise no world can find a field that the snapshot lacks.
+/// The trait bounds that every part of a model must meet. Values with equal hashes count as equal, so the
+/// hash must cover everything that matters. Hash the fields of a state, not its snapshot. Otherwise the
+/// checker cannot notice a field that the snapshot leaves out.
 pub trait Value: Clone + Hash + Debug + Send + Sync + 'static {}
 impl<T: Clone + Hash + Debug + Send + Sync + 'static> Value for T {}
 
 trait Object: Any + Debug + Send + Sync {}
 impl<T: Any + Debug + Send + Sync> Object for T {}
 
-/// A shared value, identified by its fingerprint.
+/// A type-erased, reference-counted value. Equality, order and hashing use only its fingerprint.
 ///
-/// A trace file has only the fingerprint and the text. A value from a file therefore serves to find its equal in a world.
+/// A trace file stores only the fingerprint and the `Debug` text. So a value that was read from a file cannot
+/// be downcast. It can only be used to look up the equal, real value in a world.
 #[derive(Clone)]
 pub(super) struct Erased {
     fingerprint: u64,
@@ -97,7 +99,8 @@ impl Debug for Text {
     }
 }
 
-/// A shared value that does not distinguish states: all are equal, and hash alike.
+/// A reference-counted value that is left out of state comparisons: all instances are equal and hash to
+/// nothing.
 #[derive(Default)]
 pub(super) struct Ignored<T>(pub(super) Arc<T>);
 

@@ -1,4 +1,5 @@
-//! The state machine inside a simulated replica: any model's state, with bytes as commands and responses.
+//! `Hosted`, the `StateMachine` that runs inside a simulated Raft replica. It wraps the type-erased state of
+//! any model, and passes commands and responses as bytes.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -15,10 +16,12 @@ use super::{REPLICAS_AGREE, SNAPSHOTS_PRESERVE_BEHAVIOUR};
 use crate::hash::fingerprint;
 use crate::spec::ensure;
 
-/// More entries than a replica applies in one step.
+/// How many recent entries `Content::journal` keeps. It must exceed the number that a replica applies in one
+/// step, so that `Observer::follow` sees every entry.
 const JOURNAL_ENTRIES: usize = 128;
 
-/// `None` only as the [`Default`], which a replica with a prototype never uses.
+/// Wraps a model's state for a replica. The `None` exists only because `StateMachine` requires [`Default`].
+/// Our replicas are created from a prototype state, so they never use it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Hosted(pub(super) Option<Content>);
 
@@ -27,9 +30,11 @@ pub(super) struct Content {
     definition: Ignored<Definition>,
     state: Erased,
     pub(super) progress: Progress,
-    /// The calls that have run. The simulated network duplicates messages, but a write runs at most once.
+    /// The numbers of the calls that have been applied. The simulated network duplicates messages, so we use
+    /// this to apply each write at most once.
     calls: Ignored<BTreeSet<u64>>,
-    /// The last entries, each with the state after it and the digest up to it.
+    /// The most recent entries, each with the state after it and the running digest up to it.
+    /// `Observer::follow` reads them.
     journal: Ignored<VecDeque<Arc<(Change, Erased, u64)>>>,
 }
 
@@ -53,7 +58,8 @@ impl Hosted {
 }
 
 impl Content {
-    /// The index that the model sees: the prepared commands precede the real log.
+    /// Converts a Raft log index into the index that the model sees. The model's `prepared` commands take the
+    /// first indices without being in the Raft log.
     fn shifted(&self, index: Index) -> Index {
         Index(index.0 + self.definition.prepared.len() as u64)
     }
@@ -68,11 +74,11 @@ impl Content {
     }
 }
 
-/// A step that panics is reported as a violation.
+/// The methods may panic, because the checker reports a panic in a step as a violation.
 #[allow(clippy::expect_used, reason = "see above")]
 impl StateMachine for Hosted {
     type Command = (u64, Vec<u8>);
-    /// `None` for a call that has run before.
+    /// `None` for a duplicate of a call that was already applied.
     type Response = Option<Vec<u8>>;
     type Query = Erased;
     type Answer = Option<Erased>;
@@ -121,12 +127,13 @@ impl StateMachine for Hosted {
     }
 }
 
-/// The ghost state of a simulation: the log as far as any replica has applied it.
+/// The ghost state of a simulation. It follows the log as far as the most advanced replica has applied it, so
+/// that `Model::observe` sees each entry exactly once.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Observer {
     pub(super) state: Erased,
     pub(super) ghost: Erased,
-    /// The digest after each number of entries.
+    /// `digests[n]` is the running digest that every replica must have after `n` entries.
     digests: Ignored<Vec<u64>>,
     pub(super) entries: usize,
 }
@@ -137,7 +144,8 @@ impl Observer {
         Self { state, ghost, digests: Ignored(Arc::new(vec![0])), entries: 0 }
     }
 
-    /// Observes the entries that `replica` is the first to apply, and compares its results with those of the others.
+    /// Passes the entries that `replica` is the first to apply to `Model::observe`. Also checks that the
+    /// replica's digest matches the one that other replicas had at the same position.
     pub(super) fn follow(&mut self, replica: &Content) -> Checked {
         let new = replica.progress.entries.saturating_sub(self.entries);
         let known = replica.journal.len().checked_sub(new).ok_or(REPLICAS_AGREE)?;

@@ -1,4 +1,6 @@
-//! The service of a world: one state behind an atomic log, with its recent past, a restored copy and a backup.
+//! The replicated service as an exhaustive search sees it. Raft is replaced by an atomic log with a single
+//! state. We also keep recent states for stale reads, a copy restored from a snapshot (the *twin*), and a
+//! backup.
 
 use std::time::Duration;
 
@@ -11,7 +13,7 @@ use super::typed::{Change, Definition};
 use crate::panics::catch_panic;
 use crate::spec::ensure;
 
-/// A restored cluster continues this far after the last index of the old one.
+/// After a backup is restored, the log continues this many indices past the last index of the old cluster.
 const INDEX_JUMP: u64 = 1 << 20;
 
 /// A result, or the violated property.
@@ -22,15 +24,16 @@ pub(super) struct Log {
     pub(super) state: Erased,
     pub(super) ghost: Erased,
     pub(super) last: Index,
-    /// The states that lagging replicas may have, the latest first.
+    /// Earlier states that a lagging replica may still have, the most recent first. Local reads can see them.
     pub(super) past: Vec<Erased>,
-    /// A replica that has restored a snapshot, while its hash differs from that of `state`. It receives every input too.
+    /// The state of a second replica that was restored from a snapshot. It is kept only while its hash
+    /// differs from that of `state`. It applies every entry too, and must give the same results.
     pub(super) twin: Option<Erased>,
     pub(super) backup: Option<(Index, Erased)>,
 }
 
 impl Log {
-    /// The log after the prepared commands, and the first property that they violate.
+    /// A log with the model's `prepared` commands applied, and the first property that they violate, if any.
     pub(super) fn prepared(model: &Definition) -> (Self, Checked) {
         let (state, ghost) = (model.empty.clone(), model.ghost.clone());
         let mut log = Self { state, ghost, last: Index(0), past: Vec::new(), twin: None, backup: None };
@@ -56,7 +59,8 @@ impl Log {
     pub(super) fn advance(&mut self, model: &Definition, elapsed: Duration) -> Checked {
         let index = Index(self.last.0 + 1);
         let state = model.compute(&Transition::Advance { state: self.state.clone(), index, elapsed })?.state;
-        // Otherwise the index would grow without end while no time passes.
+        // Don't append an entry that neither advances time nor changes the state. It could repeat forever,
+        // and its growing index would make the state space infinite.
         if elapsed.is_zero() && state == self.state {
             return Ok(());
         }
@@ -78,7 +82,8 @@ impl Log {
         self.compare_twin(model)
     }
 
-    /// The answer of a replica that misses the last `lag` changes.
+    /// Answers `query` as a replica would that is `lag` changes behind. With a `lag` of 0, the twin must give
+    /// the same answer.
     pub(super) fn query(&self, model: &Definition, query: &Erased, lag: usize) -> Checked<Erased> {
         let answer_of = |state| model.cached(("query", state, query), || model.code.query(state, query));
         if let Some(state) = lag.checked_sub(1).and_then(|at| self.past.get(at)) {
@@ -89,11 +94,14 @@ impl Log {
         ensure(agrees, SNAPSHOTS_PRESERVE_BEHAVIOUR).map(|()| answer)
     }
 
-    /// The answer to a linearizable read. Unlike a local read, it cannot ask for a hint that only one replica has.
+    /// Answers a linearizable read. Its answer must not depend on the replica, so we also ask a copy restored
+    /// from a snapshot. Local reads skip that, because they may ask for something that only one replica
+    /// knows.
     pub(super) fn read(&self, model: &Definition, query: &Erased) -> Checked<Erased> {
         let lag = 0;
         let answer = self.query(model, query, lag)?;
-        // A copy with an equal hash never becomes a twin, but it may lack a cache that `Hash` omits.
+        // A restored copy with the same hash as `state` never becomes the twin, but it could still lack a
+        // cache that `Hash` ignores. So query such a copy here.
         if self.twin.is_none() && !self.has_other_copy(model) {
             let copy = copy(model, &self.state)?;
             let other = model.cached(("query of a copy", &copy, query), || model.code.query(&copy, query));
@@ -102,13 +110,14 @@ impl Log {
         Ok(answer)
     }
 
-    /// Whether a restored snapshot would be a new state. A panic counts, so that the step reports it.
+    /// Whether `Move::Snapshot` is worth exploring: there is no twin yet, and restoring a snapshot would not
+    /// reproduce `state`. A failure or a panic counts too, so that the move is taken and reports it.
     pub(super) fn has_other_copy(&self, model: &Definition) -> bool {
         self.twin.is_none()
             && catch_panic(|| copy(model, &self.state)).is_none_or(|copy| copy.as_ref() != Ok(&self.state))
     }
 
-    /// A replica restores a snapshot of the present state.
+    /// Creates the twin, by restoring a snapshot of the current state.
     pub(super) fn install_snapshot(&mut self, model: &Definition) -> Checked {
         self.twin = Some(copy(model, &self.state)?);
         self.compare_twin(model)
@@ -124,7 +133,8 @@ impl Log {
     pub(super) fn restore_backup(&mut self, model: &Definition) -> Checked {
         let Some((from, state)) = self.backup.take() else { return Ok(()) };
         let to = Index(self.last.0 + INDEX_JUMP);
-        // The new cluster starts from a snapshot of the state after the jump.
+        // As in a real restore, the backup is loaded, `index_jumped` is called, and the new cluster starts
+        // from a snapshot of the result. So the state goes through a snapshot twice.
         let jumped = model.compute(&Transition::Jump { state: copy(model, &state)?, from, to })?;
         let state = copy(model, &jumped.state)?;
         self.twin = None;

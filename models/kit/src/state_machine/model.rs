@@ -83,7 +83,7 @@ pub trait Model: Value {
     }
 }
 
-/// The end of a call.
+/// The outcome of a call.
 #[allow(clippy::exhaustive_enums, reason = "a client must handle every outcome")]
 pub enum Reply<S: StateMachine> {
     /// The command has run.
@@ -99,7 +99,7 @@ pub enum Reply<S: StateMachine> {
 pub enum Entry<'a, S: StateMachine> {
     /// A command was applied.
     Command {
-        /// Its place in the log.
+        /// Its index in the log.
         index: Index,
         /// The command.
         command: &'a S::Command,
@@ -108,7 +108,7 @@ pub enum Entry<'a, S: StateMachine> {
     },
     /// Log time advanced.
     Advance {
-        /// Its place in the log.
+        /// Its index in the log.
         index: Index,
         /// By how much.
         elapsed: Duration,

@@ -1,6 +1,7 @@
 //! Compares the answers of a state with those of replicas that have restored its snapshots.
 //!
-//! A world takes states with equal hashes for one state. So it never queries a restored copy that differs only in a cache.
+//! The search treats states with equal hashes as the same state. By itself it would therefore never query a
+//! restored copy that differs only in a cache that `Hash` ignores.
 
 use std::sync::Arc;
 
@@ -13,15 +14,15 @@ use super::erased::Ignored;
 use super::{Entry, Value};
 use crate::hash::fingerprint;
 
-/// A property. Queries whose answers are constant check nothing.
+/// A `sometimes` property. If the answers never change, comparing them proves nothing.
 pub(super) const ANSWER_CHANGES: &str = "a command changes the answer to a query";
 
-/// The queries of the user, and what their answers have shown.
+/// The user's queries, and what we have found by comparing their answers.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Queries<Q> {
     list: Ignored<Vec<Q>>,
     has_changed: bool,
-    /// The first query with two answers, in words.
+    /// A description of the first query that two replicas answered differently.
     difference: Option<String>,
 }
 
@@ -39,13 +40,16 @@ impl<Q: Value> Queries<Q> {
         self.has_changed
     }
 
-    /// Follows `entry` and the next deadlines. Before and after each, a further replica restores a snapshot, and all must answer alike.
+    /// Applies `entry` to a copy of `before`, and then advances it through its next deadlines. Before the
+    /// entry and after each of these steps, we restore one more replica from a snapshot. All replicas so far
+    /// must answer every query like the original.
     pub(super) fn observe<S>(&mut self, before: &S, entry: &Entry<'_, S>, index: Index)
     where
         S: StateMachine<Command: Value, Response: Value, Query = Q, Answer: Value> + Value,
     {
         let mut original = before.clone();
-        // The world reports a state that cannot be rebuilt.
+        // If the state cannot be rebuilt, go on without that replica. The search reports the broken snapshot
+        // separately.
         let mut restored = Vec::from_iter(rebuilt(before));
         let first_answers = self.compare(&original, &restored, "before the last entry");
         let mut follow = |original: &mut S, entry: &Entry<'_, S>, moment: &str| {
@@ -64,7 +68,8 @@ impl<Q: Value> Queries<Q> {
         }
     }
 
-    /// Notes the first difference. Returns the hashes of the answers of `original`.
+    /// Runs every query on `original` and on the `restored` replicas, and records the first difference.
+    /// Returns the hashes of the answers of `original`.
     fn compare<S>(&mut self, original: &S, restored: &[S], moment: &str) -> Vec<u64>
     where
         S: StateMachine<Query = Q, Answer: Value>,

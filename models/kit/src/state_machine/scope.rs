@@ -20,7 +20,8 @@ pub struct Scope {
     pub(super) in_flight: u32,
     pub(super) faults: Faults,
     pub(super) goals: Option<Vec<&'static str>>,
-    /// Whether a restored snapshot must have the hash of the original. Without queries, a missing field may show nowhere else.
+    /// Whether a restored snapshot must have the same hash as the original. `check_commands` sets this,
+    /// because without queries, a field that the snapshot leaves out might not show in any other way.
     pub(super) restores_exactly: bool,
 }
 
@@ -100,7 +101,8 @@ impl Scope {
         Self { goals: Some(goals.to_vec()), ..self }
     }
 
-    /// Adapts the scope to one long run.
+    /// Adapts the scope to a simulation or a fuzzer: ticks and failures become unlimited, and so does every
+    /// other fault that was allowed at all.
     pub(super) fn lift_bounds(&mut self) {
         let Faults { failures, duplicates, crashes, restores } = &mut self.faults;
         (self.ticks, *failures, self.in_flight) = (u32::MAX, u32::MAX, self.in_flight.max(16));

@@ -20,7 +20,8 @@ use crate::simulate::{
 use crate::trace::Replayer;
 use crate::world::World;
 
-/// Of a thousand requests, where the scope has these faults.
+/// Per mille of requests that crash a client (or, for `SKEWS_PER_MILLE`, change its clock skew), if the scope
+/// allows that fault.
 const CRASHES_PER_MILLE: u32 = 20;
 const SKEWS_PER_MILLE: u32 = 80;
 
@@ -44,7 +45,8 @@ pub(super) fn on_raft(
     Box::new(OnRaft { seeds: Seeds::new(protocol, draw), sample })
 }
 
-/// A trace file has only the seed of the parameters. This simulation knows the model that draws them again.
+/// The `Simulation` of a model. A trace file stores only the seed of the model's parameters, so replaying it
+/// needs `sample` to generate them again.
 struct OnRaft {
     seeds: Seeds<ModelSpec>,
     sample: fn(u64) -> Definition,
@@ -107,12 +109,14 @@ impl Simulated for ModelSpec {
         FaultModel { clock_back: false, largest_clock_step: Some(Duration::ZERO), ..intact }
     }
 
-    /// The node of the clients also holds their resources and ghost state. Single clients crash by a [`Move`].
+    /// The client node must not crash, because it also holds the model's external resources and ghost state.
+    /// Individual clients crash through a [`Move`] instead.
     fn can_crash(&self, node: NodeId) -> bool {
         node != CLIENTS
     }
 
-    /// The clocks of clients drift by a [`Move`], within the bound of the scope.
+    /// We don't use the simulator's clock drift. The clients' clocks are skewed through a [`Move`] instead,
+    /// which respects the scope's bound.
     fn has_exact_clocks(&self) -> bool {
         true
     }
@@ -152,7 +156,8 @@ impl Simulated for ModelSpec {
         self.any_action(world, &mut Rng::new(serial, "probe"))
     }
 
-    /// There is a leader, every replica has applied every entry, and the model agrees.
+    /// Settled means that there is a leader, every replica has applied every entry, and `Model::is_settled`
+    /// holds.
     fn is_settled(&self, world: &World<Self>) -> bool {
         let entries = world.history().0.as_ref().map(|observer| observer.entries);
         self.fault_target(world).is_some()

@@ -1,4 +1,5 @@
-//! The one [`Spec`] of all models. A world has one node, and a simulation has the replicas and the node of the clients.
+//! The single [`Spec`] that all models share. For an exhaustive search it has one node, the `System`. For a
+//! simulation it has the Raft replicas and the client node.
 
 use std::sync::Arc;
 
@@ -23,7 +24,8 @@ use crate::spec::{
 };
 use crate::world::{Limits, World};
 
-/// The node of a world has no faults of its own: they are among its moves.
+/// The world's own crashes and duplicates are off. The `System` node models faults itself, as `Move`s that
+/// the `Scope` bounds.
 pub(super) const LIMITS: Limits = Limits {
     in_flight: None,
     duplicates: Some(0),
@@ -106,7 +108,8 @@ impl Machine for Node {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct History(pub(super) Option<Observer>);
 
-/// Nothing is renamed, since this spec claims no symmetry.
+/// Implements `Permute` as a no-op. That is safe because this spec claims no symmetry, so nodes are never
+/// renamed.
 macro_rules! never_renamed {
     ($($name:ty),+) => {$(
         impl Permute for $name {
@@ -116,7 +119,8 @@ macro_rules! never_renamed {
 }
 never_renamed!(Node, Message, Move, History);
 
-/// The exact time in a simulation. A node's clock is set only before its steps.
+/// The current time in a simulation. A node's clock is only updated just before it steps, so we take the most
+/// advanced one.
 pub(super) fn now(world: &World<ModelSpec>) -> Time {
     world.nodes().iter().map(|node| node.true_time()).max().unwrap_or_default()
 }
@@ -144,7 +148,8 @@ macro_rules! claims {
     ($($at:literal)+) => { [$(claim::<$at>),+] };
 }
 
-/// A [`Claim`] is a function without data, so each place in a model's list has its own.
+/// A [`Claim`] holds a plain function pointer, which cannot capture an index. So we instantiate `claim` once
+/// for each position in a model's list of properties.
 const CLAIMS: [fn(&World<ModelSpec>) -> bool; 32] =
     claims!(0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31);
 
@@ -214,7 +219,7 @@ impl Spec for ModelSpec {
         observed.chain(claims).collect()
     }
 
-    /// `determinism.rs` repeats the transitions.
+    /// Waives the generic determinism check, because `determinism.rs` does its own.
     fn waivers(&self) -> &[Waiver] {
         &[Waiver::Repetition]
     }
@@ -225,13 +230,15 @@ impl Spec for ModelSpec {
 }
 
 impl Environment<Self> for ModelSpec {
-    /// Replicas begin after they have registered with each other.
+    /// The replicas start with disks on which they have already registered with each other, so the simulation
+    /// skips that bootstrap.
     fn initial_states(&self) -> Vec<InitialState<Self>> {
         let Some((_, config)) = &self.cluster else { return vec![InitialState::default()] };
         let disk = |node| {
             let mut disk = Image::default();
             for record in config.raft_member(NodeId(node)).registered_records() {
-                // An invalid record leaves a disk that recovery refuses.
+                // We can ignore an error here. It would leave an incomplete disk, which recovery then
+                // rejects.
                 let _ = disk.apply(record);
             }
             (disk, 0)
@@ -254,7 +261,8 @@ impl Environment<Self> for ModelSpec {
 }
 
 impl Rendering<Self> for ModelSpec {
-    /// A trace shows every change of the summary, so only a violating state is printed in full.
+    /// A trace prints the summary whenever it changes, so we keep it short, and add the full state only if a
+    /// property is violated.
     fn summary(&self, machine: &Node) -> String {
         match machine {
             Node::System(system) => {

@@ -1,4 +1,6 @@
-//! A whole world as one machine: clients, calls in flight, clocks and the log. Everything that can happen is a [`Move`].
+//! `System` models a whole deployment as a single machine, for exhaustive search: the clients, their calls in
+//! flight, the clocks and the log. Everything that can happen is a [`Move`], which the machine receives as a
+//! request.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,26 +18,29 @@ use super::typed::{Definition, Moment, Stage, Stimulus, Turn};
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(super) struct Call {
     client: usize,
-    /// `None` if the client no longer waits for the reply.
+    /// The model's tag for this call. `None` if the client has timed out or crashed, and no longer waits for
+    /// the reply.
     tag: Option<Erased>,
     stage: Stage,
 }
 
-/// Something that can happen next. A move that is impossible changes nothing, so traces can be shortened freely.
+/// Something that can happen next. An impossible move is a no-op, so the minimiser can remove any earlier
+/// move without making the trace invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) enum Move {
     Act(usize, Erased),
     Crash(usize),
-    /// The request reaches a replica that misses this many changes, or the reply reaches its client.
+    /// Delivers a request to a replica that is this many changes behind, or a reply to its client.
     Deliver(Call, usize),
-    /// A copy of the write runs. The client will receive the response of the first or of the second run.
+    /// Applies a write and leaves a copy of it in flight. `answers_first` says whether the client gets the
+    /// response of this execution or of the later one.
     Duplicate {
         call: Call,
         answers_first: bool,
     },
-    /// The client stops waiting.
+    /// The call times out: the client gets `Reply::Failed`. A write may still be applied later.
     Fail(Call),
-    /// A write for which nobody waits is lost.
+    /// Drops a write that is still in flight after its client has stopped waiting.
     Lose(Call),
     TickAll,
     TickService,
@@ -49,7 +54,7 @@ pub(super) enum Move {
 }
 
 impl Move {
-    /// Continues the words "asked to".
+    /// Describes the move for a trace, where it follows the words "asked to".
     pub(super) fn describe(&self) -> String {
         match self {
             Self::Act(client, action) => format!("let client {client} do {action:?}"),
@@ -82,11 +87,12 @@ pub(super) struct System {
     pub(super) definition: Ignored<Definition>,
     model: Erased,
     log: Log,
-    /// Sorted, since the order of sending has no effect.
+    /// The calls in flight. They can be delivered in any order, so we keep them sorted to make equivalent
+    /// states compare equal.
     calls: Vec<Call>,
     /// In ticks: the service's clock, then those of the clients.
     clocks: SmallVec<[u32; 4]>,
-    /// The reading of the service's clock up to which log time has advanced.
+    /// How many of the service's clock ticks have already been added to log time by `Move::Advance`.
     counted: u32,
     left: Faults,
     pub(super) violated: Option<&'static str>,
@@ -193,7 +199,8 @@ impl System {
             Move::Snapshot => self.log.install_snapshot(definition)?,
             Move::Backup => self.log.backup = Some((self.log.last, self.log.state.clone())),
             Move::Restore => {
-                // A new cluster counts time from its own start.
+                // The restored cluster measures time from its own start, so ticks that the old one had not
+                // yet added to log time are dropped.
                 (self.left.restores, self.counted) = (self.left.restores - 1, self.clocks[0]);
                 self.log.restore_backup(definition)?;
             }
@@ -220,7 +227,8 @@ impl System {
         }
     }
 
-    /// Nobody waits for `call` any more. Only a write can still have an effect.
+    /// Handles a `call` whose client has stopped waiting. A write stays in flight, because it can still take
+    /// effect. Anything else is dropped.
     fn abandon(&mut self, call: Call) {
         if matches!(call.stage, Stage::Write(_)) {
             self.calls.push(Call { tag: None, ..call });
@@ -228,7 +236,8 @@ impl System {
     }
 
     fn deliver(&mut self, definition: &Definition, call: Call, lag: usize) -> Checked {
-        // Only the first call writes, so that the workers share the cache line.
+        // Load before storing, so that only the first call writes the flag. Otherwise all worker threads
+        // would contend for its cache line.
         if !definition.has_served.load(Ordering::Relaxed) {
             definition.has_served.store(true, Ordering::Relaxed);
         }
@@ -260,7 +269,8 @@ impl System {
         self.definition.scope.time(self.clocks[client + 1])
     }
 
-    /// A violation is reported even if its step has also sent too many calls.
+    /// Whether more calls are in flight than the scope allows, so that the step must be withheld. False after
+    /// a violation, because withholding the step would hide it.
     pub(super) fn is_overfull(&self) -> bool {
         self.violated.is_none() && self.calls.len() > self.definition.scope.in_flight as usize
     }

@@ -24,13 +24,13 @@ use crate::hash::fingerprint;
 use crate::per_thread::PerThread;
 use crate::simulate::Rng;
 
-/// A model with its scope.
+/// A type-erased model with its scope and its initial values.
 pub(super) struct Definition {
     pub(super) code: &'static dyn Code,
     pub(super) scope: Scope,
     pub(super) model: Erased,
     pub(super) empty: Erased,
-    /// The state into which a snapshot is restored.
+    /// The empty state into which snapshots are restored.
     pub(super) blank: Erased,
     pub(super) ghost: Erased,
     pub(super) prepared: Vec<Erased>,
@@ -42,18 +42,19 @@ pub(super) struct Definition {
     results: PerThread<Cache<u64, Arc<dyn Any + Send + Sync>>>,
 }
 
-/// The number of results in each generation of a worker's cache.
+/// The number of results in each of the two generations of a worker's cache (see `cache.rs`).
 const CACHED_RESULTS: usize = 1 << 13;
 
 impl Definition {
-    /// The result of a pure `call`, which `key` identifies with all its arguments. Many worlds share one state, and its successors.
+    /// Memoises the pure function `call`. `key` must identify the function and all its arguments. This pays
+    /// off because many worlds contain the same service state, and so repeat the same transitions.
     pub(super) fn cached<T: Any + Clone + Send + Sync>(&self, key: impl Hash, call: impl Fn() -> T) -> T {
         let key = fingerprint(&key);
         let result = self.results.local().get_or_insert_with(key, CACHED_RESULTS, || Arc::new(call()));
         result.downcast_ref().cloned().unwrap_or_else(call)
     }
 
-    /// The result of a transition, unless it has several.
+    /// The result of `transition`. Fails with `DETERMINISTIC` if it has ever produced different results.
     pub(super) fn compute(&self, transition: &Transition) -> Result<Computed, &'static str> {
         let computed =
             self.cached(("compute", transition), || self.determinism.compute(self.code, transition));
@@ -77,7 +78,7 @@ pub(super) struct Moment<'a> {
     pub(super) clock: &'a dyn Fn(usize) -> Time,
 }
 
-/// The content of a call, on its way to the service or back.
+/// The payload of a call in flight: first the request to the service, then the reply.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(super) enum Stage {
     Write(Erased),
@@ -88,7 +89,7 @@ pub(super) enum Stage {
     Failed,
 }
 
-/// What makes a client step.
+/// The input of a client's step.
 #[derive(Clone, Copy, Hash)]
 pub(super) enum Stimulus<'a> {
     Act(&'a Erased),
@@ -96,7 +97,8 @@ pub(super) enum Stimulus<'a> {
     Crash,
 }
 
-/// One step of one client, with its calls and their tags.
+/// The context of one step of one client. It collects the calls that the client makes, with their tags, and
+/// any violated property.
 #[derive(Clone)]
 pub(super) struct Turn {
     pub(super) client: usize,
@@ -123,14 +125,15 @@ pub(super) enum Change {
     Restored { from: Index, to: Index },
 }
 
-/// The encoded parts of a snapshot, and the pages that it covers.
+/// A snapshot: its encoded parts, and the archive pages that the state had produced by then.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Image {
     parts: Vec<Vec<u8>>,
     pages: Vec<Arc<[u8]>>,
 }
 
-/// The methods of a model and of its state machine. Each returns the new value instead of changing the old one.
+/// Type-erased versions of the methods of `Model` and `StateMachine`. Values are immutable, so each method
+/// returns the new value instead of changing the old one.
 pub(super) trait Code: Send + Sync {
     fn actions(&self, model: &Erased, client: usize, now: Time) -> Vec<Erased>;
     fn step(&self, model: &Erased, stimulus: Stimulus<'_>, turn: &mut Turn) -> Erased;
@@ -143,12 +146,13 @@ pub(super) trait Code: Send + Sync {
     fn jump(&self, state: &Erased, from: Index, to: Index) -> Erased;
     fn query(&self, state: &Erased, query: &Erased) -> Erased;
     fn next_deadline(&self, state: &Erased) -> Option<Duration>;
-    /// A hash of what a replica sees of its state: deadline, digest and pages.
+    /// A hash of what the replica code reads from the state, and on which all replicas must therefore agree:
+    /// the next deadline, the digest and the archive pages.
     fn surface(&self, state: &Erased) -> u64;
     fn snapshot(&self, state: &Erased) -> Option<Image>;
     fn restore(&self, empty: &Erased, image: &Image) -> Option<Erased>;
 
-    /// The bytes of a `Write` or of a `Written`.
+    /// Encodes the command of a `Stage::Write`, or the response of a `Stage::Written`.
     fn encode(&self, stage: &Stage) -> Option<Vec<u8>>;
     fn decode_command(&self, bytes: &[u8]) -> Option<Erased>;
     fn decode_response(&self, bytes: &[u8]) -> Option<Erased>;
@@ -170,7 +174,8 @@ pub(super) fn define<M: Model>(model: M, scope: Scope) -> Definition {
     empty.set_version(M::State::VERSION);
     let mut blank = empty.clone();
     if scope.restores_exactly {
-        // As a replica does. The default of `StateMachine::empty` loses the arguments of a constructor.
+        // Restore snapshots into `StateMachine::empty`, as a real replica does. That catches a state that
+        // relies on the default `empty`, which loses the arguments of its constructor.
         blank = empty.empty();
         blank.set_version(M::State::VERSION);
     }
@@ -195,7 +200,7 @@ pub(super) fn sample<M: Model>(seed: u64) -> Definition {
     define(model, scope)
 }
 
-/// A state or an answer, with the archive of its replica.
+/// A state or an answer, together with the archive pages of its replica (see `StateMachine::take_page`).
 #[derive(Clone, Hash)]
 struct WithPages<T> {
     value: T,
@@ -215,7 +220,7 @@ fn stored<M: Model>(state: &Erased) -> &WithPages<M::State> {
     state.get()
 }
 
-/// `state` with the pages that it has sealed.
+/// Moves the archive pages that `state` has completed into its `pages`, and erases its type.
 fn archived<S: StateMachine + Value>(mut state: WithPages<S>) -> Erased {
     while let Some(page) = state.value.take_page() {
         state.pages.push(page.into());

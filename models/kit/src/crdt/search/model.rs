@@ -38,7 +38,7 @@ pub(in crate::crdt) fn explore<R: Replicated>(
         let replayed = History::new(subject).replay(&path.last_state().choices, ops);
         return Err(replayed.expect_err("a history violated a rule only once: the type is not deterministic"));
     }
-    // The empty history does not count.
+    // Subtract the initial state, which is the empty history.
     let histories = checker.unique_state_count() as u64 - 1;
     unless_vacuous(Explored { histories, states: histories })
 }
@@ -58,7 +58,8 @@ struct Checked {
 
 impl<R: Replicated> Model for Histories<R> {
     type State = Checked;
-    /// The longer history. All continuations are checked together, because they share the states of the shorter one.
+    /// An action is the extended history itself. `actions` checks all extensions in one go, so that it
+    /// replays the shorter history only once.
     type Action = Checked;
 
     fn init_states(&self) -> Vec<Checked> {

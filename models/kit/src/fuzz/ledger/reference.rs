@@ -1,5 +1,5 @@
-//! The reference ledger: it keeps everything that was ever emitted, and computes from the start which outputs may
-//! leave.
+//! A deliberately naive ledger to compare the real one with. It keeps everything that was ever emitted, and
+//! rescans it from the start to decide which outputs may leave.
 
 use std::collections::BTreeMap;
 
@@ -17,12 +17,13 @@ type Item = PendingEffect<u32, u32, u32, u32>;
 /// Everything that was emitted since the last restart, and its progress.
 #[derive(Debug, Default)]
 pub(super) struct ReferenceLedger {
-    /// Records and pending outputs in the order of emission, and for each output whether it may leave.
+    /// All records and held outputs in the order of emission. The flag says whether an output has been
+    /// released.
     emitted: Vec<(Item, bool)>,
     /// The number of durable records, and of those after them that are being written.
     durable: usize,
     writing: usize,
-    /// The outputs that may leave, in order, and how many have left.
+    /// All outputs that have been released, in order. The driver has taken the first `taken_count` of them.
     ready: Vec<Out>,
     taken_count: usize,
     /// Whether a batch was begun and not completed; stays true after a failed write.
@@ -137,7 +138,8 @@ impl ReferenceTimers {
         }
     }
 
-    /// The due timer with the earliest time; of several, the one with the lowest name.
+    /// Removes and returns the timer with the earliest deadline, if it is due. Ties go to the lowest timer
+    /// number.
     pub(super) fn expire(&mut self, now: Time) -> Option<u8> {
         let (due, timer) = self.due.iter().map(|(timer, due)| (*due, *timer)).min()?;
         if due > now {
