@@ -386,7 +386,8 @@ fn limit(text: &str) -> Result<(String, u64), String> {
     Err(format!("there is no limit `{name}`; there are: {}", known.join(", ")))
 }
 
-/// Parses a memory limit, and refuses one that could not be enforced.
+/// Parses `--max-memory`. Fails on a system that does not report memory use, where the limit could not be
+/// enforced.
 fn memory_limit(text: &str) -> Result<u64, String> {
     crate::usage::resident_bytes()
         .ok_or("this system does not report memory use: use --max-states instead")?;
@@ -435,8 +436,9 @@ pub fn main(registry: &Registry) -> ExitCode {
 
 /// Runs a command line and returns the exit status. `args` starts with the program's name; output goes to `screen`.
 ///
-/// A step that never returns cannot be interrupted. So if a check was stopped, for example by `--timeout`, and then stands still for
-/// 5 s and a tenth of its duration, this function writes the results so far and **ends the process** with their exit status.
+/// A step that never returns cannot be interrupted. So if a check was told to stop, for example by
+/// `--timeout`, and then makes no progress for 5 s plus a tenth of its running time, this function writes the
+/// results so far and **exits the process** with their exit status.
 pub fn run(registry: &Registry, args: impl IntoIterator<Item = OsString>, screen: &mut Screen<'_>) -> u8 {
     let clap = Args::command().name("quorate-models").bin_name(registry.command);
     let args = match clap.try_get_matches_from(args).and_then(|matches| Args::from_arg_matches(&matches)) {

@@ -49,14 +49,16 @@ pub(super) fn coverage_summary(coverage: &Coverage) -> String {
     )
 }
 
-/// The possible pairs of phase and input that never occurred, if there are any.
+/// A line that lists the pairs of phase and input that are possible but never occurred. `None` if there are
+/// none.
 pub(super) fn unmet(coverage: &Coverage) -> Option<String> {
     let unmet = coverage.uncovered_inputs();
     let pairs: Vec<String> = unmet.iter().map(|(phase, input)| format!("{input} at {phase}")).collect();
     (!pairs.is_empty()).then(|| format!("never occurred: {}", pairs.join("; ")))
 }
 
-/// What is declared possible but was never covered, and what was covered but is not declared possible.
+/// Lines that list what the vocabulary declares possible but was never covered, and what occurred although
+/// the vocabulary does not allow it.
 fn coverage_gaps(coverage: &Coverage) -> Vec<String> {
     let mut lines = Vec::from_iter(unmet(coverage));
     let mut say = |head: &str, what: Vec<String>| {
@@ -73,7 +75,8 @@ fn coverage_gaps(coverage: &Coverage) -> Vec<String> {
     lines
 }
 
-/// Fails the `always` properties whose premise no state of any world meets, in each protocol that was explored to the end.
+/// Marks an `always` property as failed if no world of its protocol met its premise. We do so only for
+/// protocols whose worlds were all explored, because a skipped world might have met it.
 pub(super) fn fail_vacuous_properties(registry: &Registry, reports: &mut [Report]) {
     for protocol in &registry.protocols {
         let mut own: Vec<_> = reports.iter_mut().filter(|report| report.protocol == protocol.name).collect();
@@ -83,7 +86,8 @@ pub(super) fn fail_vacuous_properties(registry: &Registry, reports: &mut [Report
     }
 }
 
-/// Whether all worlds of a protocol that belong to quick bounds were explored to the end, or to their expected violation.
+/// Whether every world of the protocol that runs at `--bounds quick` was explored completely, or up to the
+/// violation that it is meant to show.
 fn is_fully_explored(registry: &Registry, name: &str, reports: &[&Report]) -> bool {
     let ran = |world: &str| reports.iter().any(|report| report.name == world && has_ended(report));
     let protocol = registry.protocols.iter().find(|protocol| protocol.name == name);

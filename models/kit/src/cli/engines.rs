@@ -10,7 +10,7 @@ use super::table::{count, count_noun};
 use super::verdict::Verdict;
 use super::{Bounds, CheckArgs, Screen, summary};
 
-/// The property that is violated when the engines disagree.
+/// The pseudo-property that we report as violated when the two engines disagree.
 pub(super) const ENGINES_AGREE: &str = "both engines agree";
 
 /// The search that explores a world.
@@ -36,7 +36,8 @@ impl Engine {
     }
 }
 
-/// Those of `checks` that stateright can explore, with stateright as their engine.
+/// Switches each of `checks` to the stateright engine. Checks that it cannot run are skipped with a notice,
+/// or are an error if the user named them or nothing else is left.
 pub(super) fn on_stateright(
     checks: &[&dyn Check],
     args: &CheckArgs,
@@ -56,12 +57,12 @@ pub(super) fn on_stateright(
     Ok(supported)
 }
 
-/// The runs of both engines in one world, under equal reductions.
+/// The results of running both engines in one world, with the same reductions.
 #[derive(Debug, Serialize)]
 pub(super) struct CrossCheck {
     builtin: Report,
     pub(super) stateright: Report,
-    /// `None` if a run was stopped early.
+    /// Whether the engines agree. `None` if one of the runs was stopped early.
     agree: Option<bool>,
 }
 
@@ -74,7 +75,8 @@ impl CrossCheck {
         report: &mut Report,
         run: &mut dyn FnMut(&dyn Check, &RunOptions) -> Report,
     ) -> Option<Self> {
-        // A marked world is known to be small only at its own quick bounds.
+        // Without `--engine`, cross-check only worlds that are marked for it, and only at their unmodified
+        // quick bounds. It costs two more searches, and other bounds could make the world much larger.
         let by_default = check.is_cross_checked()
             && matches!(args.bounds, Bounds::Quick)
             && args.limit_overrides.is_empty()
@@ -90,7 +92,8 @@ impl CrossCheck {
             (is_decided(&builtin) && is_decided(&stateright)).then(|| agree(report, &builtin, &stateright));
         report.seconds += builtin.seconds + stateright.seconds;
         report.complete &= agree == Some(true);
-        // The trace of a real violation is of more use than the disagreement, which the table still shows.
+        // Report the disagreement as the violation, unless a real property is violated. That trace is more
+        // useful, and the table shows the disagreement anyway.
         if agree == Some(false) && !matches!(Verdict::of(report), Verdict::Violated(_)) {
             let (ours, theirs) = (summary::row(&builtin), summary::row(&stateright));
             let state = format!("built-in search without layers, {ours}\nstateright, {theirs}");
@@ -102,7 +105,8 @@ impl CrossCheck {
         Some(Self { builtin, stateright, agree })
     }
 
-    /// The cell of the table for some worlds: the number of states on which the engines agree.
+    /// The table's "stateright" cell for `worlds`: the number of states on which both engines agree, or a
+    /// word that says why there is no such number.
     pub(super) fn cell(all: &[Self], worlds: &[&Report]) -> String {
         let id = |report: &Report| (report.protocol, report.name);
         let these = || all.iter().filter(|it| worlds.iter().any(|world| id(world) == id(&it.stateright)));
@@ -116,14 +120,17 @@ impl CrossCheck {
     }
 }
 
-/// Whether a run reached its end or a violation.
+/// Whether a run has a definite result: it explored every state, or found a violation.
 pub(super) const fn is_decided(report: &Report) -> bool {
     report.complete || report.violation.is_some()
 }
 
-/// Whether three decided runs have one result. Layers of faults may change only the numbers of states.
+/// Whether the runs agree. `layered` is the normal run, and the other two ran without layers (see
+/// `explore/search.rs`). All three must have the same verdict. Layers skip states, so we compare the state
+/// counts only between the other two.
 fn agree(layered: &Report, builtin: &Report, stateright: &Report) -> bool {
-    // A violation ends a run, so its counts and the property found first depend on the order of the search.
+    // A run stops at its first violation, and which one that is depends on the search order. So if there is
+    // one, we compare only the fact that there is one, not the properties or the counts.
     let verdict = |report: &Report| -> Option<Vec<bool>> {
         report.violation.is_none().then(|| report.properties.iter().map(|it| it.holds).collect())
     };

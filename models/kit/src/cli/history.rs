@@ -111,7 +111,7 @@ impl std::fmt::Debug for Value {
     }
 }
 
-/// The content of a register; nothing at first, written as null.
+/// The content of a register. An empty register is `None`, written as `null`.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 struct RegisterValue(Option<Value>);
@@ -140,7 +140,7 @@ pub(super) fn history(args: &HistoryArgs, screen: &mut Screen<'_>) -> Result<u8,
     }
 }
 
-/// The state that `--initial` gives.
+/// Parses `--initial` as the model's state. `None` if the option is missing or `null`.
 fn initial<T: DeserializeOwned>(args: &HistoryArgs) -> Result<Option<T>, String> {
     let state = |value| match args.model {
         Model::Kv | Model::String => typed("--initial", &jepsen::text(&value)),
@@ -149,7 +149,8 @@ fn initial<T: DeserializeOwned>(args: &HistoryArgs) -> Result<Option<T>, String>
     args.initial.as_deref().map(records::value).filter(|value| !value.is_null()).map(state).transpose()
 }
 
-/// Checks each history against the `object` made for it.
+/// Reads and checks each file, or all of them as one history with `--merge`. `object` builds the sequential
+/// specification for a history.
 fn check_files<S>(
     object: &dyn Fn(&HistoryOf<S>) -> S,
     args: &HistoryArgs,
@@ -224,7 +225,8 @@ fn worse(one: u8, other: u8) -> u8 {
     if one == VIOLATED || other == VIOLATED { VIOLATED } else { one.max(other) }
 }
 
-/// The verdict of a check. Some checks have several parts, each with a name.
+/// Runs one consistency `check`, and returns its verdicts by name. There is one, except for `Session`, which
+/// has one for each of its four guarantees.
 fn verdicts<S: Sequential>(
     spec: &S,
     history: &HistoryOf<S>,

@@ -8,13 +8,14 @@ use signal_hook::flag;
 
 use super::UNDECIDED;
 
-/// A flag that the first Ctrl-C sets. The second one ends the process at once.
+/// A flag that the first Ctrl-C sets. The second Ctrl-C exits the process immediately.
 pub(super) fn stop_flag() -> &'static AtomicBool {
     static STOP: OnceLock<Arc<AtomicBool>> = OnceLock::new();
     STOP.get_or_init(|| {
         let stop = Arc::new(AtomicBool::new(false));
-        // Handlers run in the order of their registration: at the first Ctrl-C, the first handler finds the flag unset.
-        // If a platform has no such signal, ignore the error: Ctrl-C then ends the process.
+        // The first handler exits if the flag is set, and the second sets it. Handlers run in the order of
+        // registration, so only a second Ctrl-C exits. If registration fails, we ignore that, and Ctrl-C
+        // simply kills the process.
         let _ = flag::register_conditional_shutdown(SIGINT, i32::from(UNDECIDED), Arc::clone(&stop));
         let _ = flag::register(SIGINT, Arc::clone(&stop));
         stop

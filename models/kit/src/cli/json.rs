@@ -20,7 +20,8 @@ pub(super) struct Checks<'a> {
     cross_checks: &'a [CrossCheck],
     /// The level of bounds.
     bounds: &'static str,
-    /// Whether the marked line of a mutant was executed; null if no mutant is applied.
+    /// For mutation testing: whether the line that the mutant marks with `@reached;` was executed. Null
+    /// outside of a mutant build.
     reached: Option<bool>,
 }
 

@@ -1,10 +1,11 @@
 //! The `mutants` command: mutation testing. It applies known bugs one at a time, and tests whether the explorers find
 //! them.
 //!
-//! A check proves little until it has been seen to fail. A mutant is a small edit of the real source, with the property
-//! that it must violate. A surviving mutant shows a gap in the model. A mutant whose line is never executed shows that
-//! the worlds are too small. Each mutant is run by two explorers: exhaustive checks of small worlds, and
-//! the simulator. Each explorer must find every mutant, or the mutant's file argues why it cannot.
+//! A check proves little until it has been seen to fail. A *mutant* is a small edit of the real source that
+//! introduces a known bug, together with the property that it must violate. A mutant that survives (is not
+//! detected) shows a gap in the model. A mutant whose line is never executed shows that the worlds are too
+//! small. Each mutant is run by two *explorers*: exhaustive checks of small worlds, and the simulator. Each
+//! explorer must find every mutant, or the mutant's file must explain why it cannot.
 //!
 //! | file | concern |
 //! |---|---|
@@ -60,19 +61,20 @@ use grade::{Grade, Outcome};
 use spec::Claim;
 use workspace_copy::{Binary, RunError, WorkspaceCopy};
 
-/// The default seeds of the simulator. The arguments in the mutants' files (why the simulator misses a mutant) hold for
-/// these seeds.
+/// The default seeds of the simulator. A mutant file's claim that the simulator misses it
+/// (`simulator_misses`) is only enforced for these seeds.
 pub(super) const SEEDS: &str = "0..1500";
 /// The default number of events under faults, for each seed.
 pub(super) const EVENTS: u64 = 1_000;
 /// The default timeout of a check or a simulation of a mutant.
 const TIMEOUT_SECONDS: u64 = 300;
-/// The extra time that the process gets beyond the timeouts of its checks.
+/// How long a mutant's process may keep running after its checks should have timed out, before we kill it.
 const GRACE: Duration = Duration::from_secs(30);
 /// The version of the JSON.
 const VERSION: u32 = 1;
 
-/// All mutants of the registry's protocols. `is_complete`: mutants of other protocols are an error.
+/// Loads the mutants of all protocols in `registry`. If `is_complete` is set, a mutant folder for any other
+/// protocol is an error.
 pub(super) fn all(registry: &Registry, is_complete: bool) -> Result<Vec<Mutant>, String> {
     let names: Vec<&str> = registry.protocols.iter().map(|protocol| protocol.name).collect();
     spec::load(&workspace_root(registry)?.join(&registry.mutants.folder), &names, is_complete)
@@ -88,8 +90,8 @@ fn workspace_root(registry: &Registry) -> Result<PathBuf, String> {
     };
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(["locate-project", "--workspace", "--message-format", "plain"]);
-    // `cargo run` sets this variable. It may have been called with `--manifest-path`, so the current folder may be
-    // elsewhere.
+    // Run cargo in our package's directory, which `cargo run` passes in this variable. With
+    // `--manifest-path`, the current directory may be outside the workspace.
     if let Some(package) = std::env::var_os("CARGO_MANIFEST_DIR") {
         cargo.current_dir(package);
     }
@@ -115,7 +117,8 @@ struct Document<'a> {
     mutants: Vec<Entry<'a>>,
 }
 
-/// A grade, with the main facts of its decisive finding.
+/// One mutant in the JSON output: its `Grade`, plus the main fields of `Grade::decisive_finding` at the top
+/// level.
 #[derive(Debug, Serialize)]
 struct Entry<'a> {
     #[serde(flatten)]
@@ -217,7 +220,8 @@ fn selected_mutants(
     protocols: &[&Protocol],
     args: &MutantsArgs,
 ) -> Result<Vec<Mutant>, String> {
-    // A build with only the named protocols does not know the others.
+    // If the user named protocols, this binary may have been built with only those. The mutant folders of
+    // other protocols are then not an error.
     let mut mutants = all(registry, args.protocols.is_empty())?;
     mutants.retain(|mutant| protocols.iter().any(|protocol| protocol.name == mutant.protocol));
     let known: Vec<String> = mutants.iter().map(|mutant| mutant.spec.name.clone()).collect();
@@ -236,7 +240,8 @@ fn selected_mutants(
     Ok(mutants)
 }
 
-/// Fails if a protocol has none of the requested explorers. Prints a notice if it has no simulation.
+/// Checks that `protocol` supports at least one of the requested explorers (exhaustive search and simulator).
+/// Prints a notice if the simulator was requested as well but the protocol has none.
 fn check_explorers(protocol: &Protocol, args: &MutantsArgs, screen: &mut Screen<'_>) -> Result<(), String> {
     let name = protocol.name;
     if protocol.checks.is_empty() && !args.explorers.includes_simulator() {
@@ -254,7 +259,8 @@ fn check_explorers(protocol: &Protocol, args: &MutantsArgs, screen: &mut Screen<
     Ok(())
 }
 
-/// A build that contains several mutants.
+/// One binary that contains several mutants, of which an environment variable selects one at run time (see
+/// `schemata.rs`).
 struct SharedBuild {
     path: PathBuf,
     /// The mutants, by their index in the run.
@@ -262,7 +268,8 @@ struct SharedBuild {
 }
 
 impl SharedBuild {
-    /// Builds as many of `mutants` together as possible. The binary is valid until the next build of the copy.
+    /// Builds as many of `mutants` as possible into one binary. The next build in the workspace copy
+    /// overwrites that binary.
     fn new(copy: &WorkspaceCopy, mutants: &[Mutant]) -> Option<Self> {
         let changes: Vec<_> =
             mutants.iter().map(|it| copy.changes(&it.spec.edit).unwrap_or_default()).collect();
@@ -271,7 +278,7 @@ impl SharedBuild {
         })
     }
 
-    /// The binary with no mutant selected.
+    /// This binary with no mutant selected, so that it behaves like the unmodified sources.
     fn unmodified(&self) -> Binary {
         Binary { path: self.path.clone(), mutant: None }
     }
@@ -394,7 +401,8 @@ impl MutationRun<'_> {
         screen: &mut Screen<'_>,
     ) -> Vec<Grade> {
         let shared = |index| self.shared.as_ref()?.select(index);
-        // These mutants run last, because their builds overwrite the shared binary.
+        // Mutants that are not in the shared binary need a build of their own. They run last, because that
+        // build overwrites the shared binary.
         let is_alone = |index: &usize| shared(*index).is_none() && !chosen[*index].spec.edit.is_empty();
         let (alone, others): (Vec<usize>, Vec<usize>) = (0..chosen.len()).partition(is_alone);
         if !alone.is_empty() {
@@ -458,7 +466,8 @@ fn worlds(mutants: &[&Mutant], protocol: &Protocol) -> Vec<String> {
     worlds
 }
 
-/// A world or property that a mutant names but that does not exist.
+/// An error message if the mutant's file names a world or a property that does not exist. `known` has the
+/// properties of the baseline run. If that was skipped, properties are not checked.
 fn unknown_name(mutant: &Mutant, protocol: &Protocol, known: Option<&BTreeSet<String>>) -> Option<String> {
     let worlds: Vec<&str> = protocol.checks.iter().map(|check| check.name()).collect();
     if let Some(unknown) = mutant.spec.world.iter().find(|name| !worlds.contains(&name.as_str())) {
@@ -469,7 +478,7 @@ fn unknown_name(mutant: &Mutant, protocol: &Protocol, known: Option<&BTreeSet<St
     Some(format!("no property `{unknown}` in the worlds it runs"))
 }
 
-/// Parses the results of a run in the copy.
+/// Parses the JSON that a run of the mutant's binary wrote.
 fn parse_results<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, RunError> {
     serde_json::from_str(text)
         .map_err(|error| RunError::Failed(format!("its results cannot be parsed: {error}")))

@@ -14,11 +14,11 @@ const WARNINGS_MAX: usize = 10;
 /// How many worlds a warning names.
 const WORLDS_NAMED_MAX: usize = 2;
 
-/// The result of one or more worlds, the worst first.
+/// The result of one or more worlds. The variants are ordered from worst to best, so `min` combines them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Outcome {
     Violated,
-    /// A counterexample in which the property holds that must be violated.
+    /// A world that is meant to violate a property did not.
     NotViolated,
     /// A `sometimes` that no state satisfies.
     NotReached,
@@ -26,9 +26,10 @@ enum Outcome {
     Vacuous,
     /// Not every world was explored to the end.
     Incomplete,
-    /// Every state of every world was expanded, and every property holds. Counterexamples beside such worlds are counted apart.
+    /// Every state of every world was expanded, and every property holds. The group may also have worlds with
+    /// an expected violation, which are counted separately.
     Exhaustive,
-    /// Only counterexamples: each violates its property, as it must.
+    /// All these worlds are meant to violate a property, and did.
     ExpectedViolation,
 }
 
@@ -57,7 +58,7 @@ impl Outcome {
         }
     }
 
-    /// Whether the row is highlighted: the exit status is then 1.
+    /// Whether this outcome fails the command with exit status 1. Its row is then highlighted.
     fn is_failure(self) -> bool {
         self < Self::Incomplete
     }
@@ -71,7 +72,8 @@ struct Group<'a> {
 }
 
 impl<'a> Group<'a> {
-    /// The worlds by protocol. `reports` has one report for each of the first `checks`.
+    /// Groups `checks` by protocol. `reports[i]` belongs to `checks[i]`, and `reports` is shorter if the run
+    /// stopped early.
     fn all(checks: &[&dyn Check], reports: &'a [Report]) -> Vec<Self> {
         let mut groups: Vec<Self> = Vec::new();
         for (place, check) in checks.iter().enumerate() {
@@ -86,7 +88,7 @@ impl<'a> Group<'a> {
         groups
     }
 
-    /// One of these worlds as a group of its own.
+    /// A group with only the world of `report`, for a table with one row per world.
     fn world(&self, report: &'a Report) -> Self {
         Self { protocol: self.protocol, worlds: 1, reports: vec![report] }
     }
@@ -97,7 +99,8 @@ impl<'a> Group<'a> {
         worlds.chain(not_run).min().unwrap_or(Outcome::Incomplete)
     }
 
-    /// How many properties hold in all worlds, and how many there are. A counterexample that shows its limit does not count.
+    /// How many of the group's properties hold in all its worlds, and how many it has. Worlds with an
+    /// expected violation are left out.
     fn properties(&self) -> (usize, usize) {
         let reports: Vec<&Report> = self.reports.iter().copied().filter(|it| !shows_limit(it)).collect();
         let known = distinct_properties(&reports);
@@ -106,13 +109,14 @@ impl<'a> Group<'a> {
     }
 }
 
-/// Whether this is a counterexample that violates its property, as it must.
+/// Whether this world violated the property that it is meant to violate. Such a world documents a known limit
+/// of the protocol.
 fn shows_limit(report: &Report) -> bool {
     Outcome::of(report) == Outcome::ExpectedViolation
 }
 
-/// Whether a property holds in every report that has it. A `sometimes` that an incomplete run has not reached yet may
-/// be reached in another world.
+/// Whether a property holds across all `reports` that have it. A `sometimes` that an incomplete run has not
+/// reached yet still counts as holding if another world has reached it.
 fn holds(name: &str, kind: Kind, reports: &[&Report]) -> bool {
     let with = |report: &&Report| {
         let found = report.properties.iter().find(|property| (property.name, property.kind) == (name, kind));
@@ -138,7 +142,7 @@ pub(super) struct Overview<'a> {
 }
 
 impl<'a> Overview<'a> {
-    /// `reports` has one report for each of the first `checks`.
+    /// `reports[i]` belongs to `checks[i]`. `reports` is shorter if the run stopped early.
     pub(super) fn new(
         checks: &[&dyn Check],
         reports: &'a [Report],
@@ -162,7 +166,7 @@ impl<'a> Overview<'a> {
             .chain([Column::Number("time"), Column::Number("properties"), Column::Text("verdict")])
             .collect();
         screen.print("");
-        // The first two lines are the titles and a rule.
+        // The table's first two lines are the column titles and a separator, which are never highlighted.
         let failures = [false; 2].into_iter().chain(failures);
         for (line, is_failure) in table(screen.width, &columns, &rows).lines().zip(failures) {
             if is_failure { screen.print_failure(line) } else { screen.print(line) }
@@ -183,7 +187,7 @@ impl<'a> Overview<'a> {
         }
     }
 
-    /// Counts the counterexamples, whose properties the table leaves out.
+    /// Prints how many worlds had an expected violation, because the table's property counts leave those out.
     fn print_limits(&self, screen: &mut Screen<'_>) {
         let reports = self.groups.iter().flat_map(|group| &group.reports);
         let limits = reports.filter(|report| shows_limit(report)).count();
@@ -229,7 +233,7 @@ impl<'a> Overview<'a> {
         rows
     }
 
-    /// The last row, unless there is only one other.
+    /// The "total" row. `None` if the table has only one row anyway.
     fn total(&self) -> Option<(Outcome, Vec<String>)> {
         let reports: Vec<&Report> =
             self.groups.iter().flat_map(|group| group.reports.iter().copied()).collect();
@@ -269,7 +273,8 @@ impl<'a> Overview<'a> {
             .collect()
     }
 
-    /// What changes the meaning of the verdicts, one line each, and whether it is a failure.
+    /// The lines to print below the table: each failure with its remedy, and notes on worlds that were not
+    /// fully explored. The flag marks the failures.
     fn warnings(&self) -> Vec<(bool, String)> {
         let mut warnings = Vec::new();
         let (mut stopped, mut not_run) = (Vec::new(), 0);
@@ -278,7 +283,7 @@ impl<'a> Overview<'a> {
             for report in &group.reports {
                 let remedy = remedy(Verdict::of(report));
                 for line in failures(report).into_iter().chain(remedy.map(|it| format!("Remedy: {it}"))) {
-                    // Several worlds can share a line.
+                    // Skip duplicates. Several worlds can produce the same line, such as the same remedy.
                     let warning = (true, line);
                     if !warnings.contains(&warning) {
                         warnings.push(warning);
@@ -305,7 +310,7 @@ impl<'a> Overview<'a> {
     }
 }
 
-/// What makes a world fail, one line each.
+/// One line for each reason why this world failed. Empty if it did not fail.
 fn failures(report: &Report) -> Vec<String> {
     let world = format!("{}/{}", report.protocol, report.name);
     let with_status =

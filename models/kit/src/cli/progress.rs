@@ -18,9 +18,9 @@ pub(super) struct ProgressLine {
     bar: ProgressBar,
     title: String,
     started: Instant,
-    /// The time of the last line in the log, or the start.
+    /// When `log` last printed a line, or else when the check started.
     logged: Instant,
-    /// The time between that line and the next.
+    /// How long `log` waits before it prints again. It doubles each time, up to `LONGEST_PAUSE`.
     pause: Duration,
 }
 
@@ -39,7 +39,8 @@ impl ProgressLine {
         Self { bar, title, started, logged: started, pause: FIRST_PAUSE }
     }
 
-    /// Prints `text` behind the title if a line is due, and the screen has no live line. A job that is killed then leaves a log.
+    /// Prints `text` after the title at growing intervals, unless stderr is a terminal with a live line. That
+    /// way a CI job that gets killed still shows how far it got.
     pub(super) fn log(&mut self, screen: &mut Screen<'_>, text: impl FnOnce() -> String) {
         if self.logged.elapsed() >= self.pause {
             screen.print_progress(format_args!("{}: {}", self.title, text()));
@@ -65,7 +66,8 @@ impl ProgressLine {
         let (states, unique) = (progress.states.load(Relaxed), progress.unique.load(Relaxed));
         let expanded = progress.expanded.load(Relaxed);
         let frontier = unique.saturating_sub(expanded);
-        // An estimate: waiting states may lead to many new states, or to none.
+        // Estimate the time to expand the states queued so far, at the rate so far. They may lead to many
+        // more, so this is not the time left for the whole search.
         let left = spent * frontier as f64 / expanded.max(1) as f64;
         let memory = match Usage::now().resident_bytes() {
             0 => String::new(),

@@ -8,7 +8,7 @@ use super::verdict::Verdict;
 use super::watch::run_watched;
 use super::{HOLDS, ReductionsArgs, Registry, Screen, UNDECIDED, VIOLATED, select};
 
-/// The compared variants: all reductions, all but one, few, and none.
+/// The sets of reductions that we compare: all of them, all but one, only symmetry, and none.
 const VARIANTS: [(&str, Reductions); 8] = [
     ("all", Reductions::ALL),
     ("no symmetry", Reductions { symmetry: false, ..Reductions::ALL }),
@@ -68,7 +68,8 @@ struct Comparison<'a> {
 }
 
 impl Comparison<'_> {
-    /// Whether all decided runs have the same result. If not, a reduction is unsound.
+    /// Whether all runs that finished or found a violation have the same result. If not, a reduction is
+    /// unsound.
     fn agree(&self) -> bool {
         let mut ended = self.reports.iter().filter(|report| is_decided(report)).map(outcome);
         let first = ended.next();
@@ -100,7 +101,8 @@ impl Comparison<'_> {
 fn outcome(report: &Report) -> (Option<&'static str>, Vec<(&'static str, bool)>) {
     let violated = report.violation.as_ref().map(|violation| violation.property);
     let held = report.properties.iter().map(|property| (property.name, property.holds));
-    // A violation ends the run, so the properties reached before it depend on the search order.
+    // A run stops at its first violation, and which `sometimes` properties it has reached by then depends on
+    // the search order. So in that case we compare only the violated property.
     (violated, if violated.is_some() { Vec::new() } else { held.collect() })
 }
 

@@ -5,10 +5,11 @@ use crate::trace::{Header, Replayed};
 use super::Registry;
 use super::violation_files::slug;
 
-/// The test that replays `text`, which was found at `place`, with the result `replayed`.
+/// Generates the source of a test that replays the trace file `text`. `place` describes the trace's world,
+/// and `replayed` is the result of replaying it now.
 ///
-/// It asserts how many actions are possible. So it also fails if a later change makes the actions before the violation
-/// impossible.
+/// The test also asserts how many actions can be replayed. Otherwise a later change could make an early
+/// action impossible, and the test would pass without reaching the bug.
 pub(super) fn test(
     registry: &Registry,
     header: &Header,
@@ -19,7 +20,7 @@ pub(super) fn test(
     let Header { protocol, world, property, .. } = header;
     let property = property.as_deref().unwrap_or("no violation");
     let name = slug(&format!("{protocol} {} {property}", world.name())).replace('-', "_");
-    // A name must not begin with a digit.
+    // A Rust identifier must not begin with a digit.
     let name =
         if name.starts_with(|c: char| c.is_ascii_alphabetic()) { name } else { format!("trace_{name}") };
     let path = registry.test_path.replace("{}", &protocol.replace('-', "_"));
@@ -40,7 +41,8 @@ pub(super) fn test(
     )
 }
 
-/// As many hashes as a raw string needs around `text`.
+/// The `#` characters with which to delimit `text` as a raw string: one more than the longest run that
+/// follows a quote in it.
 fn hashes(text: &str) -> String {
     let runs = text.split('"').skip(1).map(|after| after.chars().take_while(|c| *c == '#').count());
     "#".repeat(runs.max().map_or(1, |most| most + 1))

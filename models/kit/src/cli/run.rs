@@ -23,7 +23,8 @@ use super::{
 const GIBI: u64 = 1 << 30;
 
 impl Limits {
-    /// The limits as options of a check.
+    /// Converts these command-line limits into `RunOptions`. `replaced` has the `--limit NAME=N` overrides
+    /// for the world's own limits.
     pub(super) fn options(self, replaced: &[(String, u64)]) -> RunOptions {
         let default = RunOptions::default();
         let mut options = RunOptions {
@@ -34,7 +35,7 @@ impl Limits {
             ..default
         };
         for (name, most) in replaced {
-            // The argument parser has already refused unknown names.
+            // `set` returns false for an unknown name, but the argument parser has already rejected those.
             options.limits.set(name, *most);
         }
         options
@@ -78,7 +79,8 @@ pub(super) fn check(registry: &Registry, args: &CheckArgs, screen: &mut Screen<'
             }
         }
         results.cross_checks.extend(cross_check);
-        // For expected violations, the table of protocols is sufficient.
+        // Print the trace of a violation. We skip an expected violation in a run over several protocols,
+        // unless the user asked for details or trace files.
         if by_world
             || args.verbose
             || keeper.is_requested()
@@ -105,13 +107,14 @@ struct Results<'a> {
     checks: &'a [&'a dyn Check],
     /// Whether the table has a row for each world, instead of each protocol.
     by_world: bool,
-    /// One report for each of the first `checks`.
+    /// The reports so far. `reports[i]` belongs to `checks[i]`.
     reports: Vec<Report>,
     cross_checks: Vec<CrossCheck>,
 }
 
 impl Results<'_> {
-    /// What the verdicts do not cover: the fair actions that bounds withheld, and the claims that no world of their protocol judged.
+    /// Warnings about what the passing worlds did not verify: liveness verdicts that depend on a bound, and
+    /// properties that no world of the protocol checked.
     fn reservations(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for (check, report) in self.checks.iter().zip(&self.reports).filter(|(_, report)| report.holds()) {
@@ -160,7 +163,8 @@ impl Results<'_> {
             junit::write(reports, registry.command, file)?;
         }
         let status = verdict::exit_status(reports.iter().map(Verdict::of));
-        // If the user stopped the run before some checks began, the result is undecided.
+        // If Ctrl-C stopped the run before all checks had begun, don't report success, even if every report
+        // so far holds.
         let unbegun = reports.len() < checks.len() && interrupt::stop_flag().load(Ordering::Relaxed);
         Ok(if unbegun && status == HOLDS { UNDECIDED } else { status })
     }
@@ -197,7 +201,8 @@ pub(super) fn explore(
     let worlds: Vec<String> = args.world.iter().cloned().collect();
     let checks = select::checks(&protocols, &worlds, args.bounds)?;
     let port = args.port;
-    // The server would panic if the port is taken: report a clear error first.
+    // Stateright's server panics if the port is taken. Try to bind it first, so that we can report a clear
+    // error.
     TcpListener::bind((Ipv4Addr::LOCALHOST, port))
         .map_err(|error| format!("port {port} cannot be served: {error}; choose another with --port"))?;
     let check = checks[0];

@@ -38,7 +38,7 @@ pub(super) fn checks<'a>(
         let of = protocols.iter().map(|protocol| protocol.name).collect::<Vec<_>>().join(", ");
         return Err(format!("there is no world `{unknown}` in {of}; there are: {}", known.join(", ")));
     }
-    // Worlds of different protocols may have the same name.
+    // Select all matches for each name, because worlds of different protocols may share it.
     let named = |name: &String| all.clone().filter(|check| check.name() == name).collect::<Vec<_>>();
     Ok(worlds.iter().flat_map(named).collect())
 }

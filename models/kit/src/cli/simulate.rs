@@ -23,7 +23,8 @@ use super::{HOLDS, Registry, Screen, SimulateArgs, UNDECIDED, VIOLATED, coverage
 const POLL: Duration = Duration::from_millis(100);
 /// The most failing seeds that are listed without traces.
 const SEEDS_NAMED_MAX: usize = 20;
-/// The pairs of features that `--verbose` lists, besides those that never met.
+/// `--verbose` lists the pairs of features that were never active together, and this many of the rarest other
+/// pairs.
 const RAREST_PAIRS: usize = 5;
 
 /// Parses `A..B`, the seeds from `A` up to but not including `B`, or one seed.
@@ -135,9 +136,10 @@ struct ProtocolRun {
     /// The number of seeds to run.
     seeds_planned: u64,
     report: Report,
-    /// How many seeds reached each required state.
+    /// How many seeds reached each state of `Simulated::must_reach`.
     required: BTreeMap<&'static str, Reached>,
-    /// The `sometimes` properties and required states that enough seeds never reached.
+    /// The `sometimes` properties and `must_reach` states that no seed reached, although the campaign was
+    /// large enough to expect it.
     unreached: Vec<&'static str>,
 }
 
@@ -206,7 +208,8 @@ fn progress(done: u64, of: u64, spent: Duration) -> String {
     format!("{} of {} seeds, {}{left}", short_count(done), short_count(of), seconds(spent.as_secs_f64()))
 }
 
-/// A simulation that does not consist of the actions of a world has only its verdict to show.
+/// Whether a failure comes with a trace. A custom `Simulation` that is not built on a `World` has no actions
+/// to show.
 fn has_trace(explained: &ExplainedFailure) -> bool {
     explained.file.is_some() || !explained.steps.is_empty()
 }
@@ -236,7 +239,8 @@ fn violation_text(explained: &ExplainedFailure, command: &str, width: u16) -> St
     text
 }
 
-/// The failing seeds without a trace, each with the command that reproduces it.
+/// Lists the failing seeds for which no trace was printed, each with the command that reproduces it. `None`
+/// if there are none.
 fn unexplained_violations(report: &Report, command: impl Fn(u64) -> String) -> Option<String> {
     let explained =
         |failure: &&SeedFailure| report.explained.iter().any(|one| one.failure.seed == failure.seed);
@@ -297,14 +301,16 @@ fn overview(ran: &[ProtocolRun], width: u16) -> String {
     table(width, &columns, &ran.iter().map(row).collect::<Vec<_>>())
 }
 
-/// How many pairs of features met; `None` if the protocol names no features.
+/// A line that says how many pairs of features were ever active at the same moment. `None` if the protocol
+/// declares no features.
 fn pair_summary(report: &Report) -> Option<String> {
     let pairs = &report.coverage.feature_pairs;
     let met = pairs.values().filter(|seeds| **seeds > 0).count();
     (!pairs.is_empty()).then(|| format!("{met} of {} pairs of features met", pairs.len()))
 }
 
-/// The pairs of features, those that met in the fewest seeds first.
+/// All pairs of features, sorted by the number of seeds in which both were active at the same moment, rarest
+/// first.
 fn feature_pairs(report: &Report) -> Vec<FeaturePair> {
     let pairs = report.coverage.feature_pairs.iter();
     let mut pairs: Vec<_> = pairs.map(|(&features, &seeds)| FeaturePair { features, seeds }).collect();
@@ -312,7 +318,7 @@ fn feature_pairs(report: &Report) -> Vec<FeaturePair> {
     pairs
 }
 
-/// Warnings that change the meaning of a verdict.
+/// Caveats for a protocol's row: states that were never reached, and seeds that were not run.
 fn warnings(ran: &ProtocolRun) -> Vec<String> {
     let mut warnings = Vec::new();
     if !ran.unreached.is_empty() {
@@ -425,7 +431,8 @@ struct Document<'a> {
     events: u64,
     simulations: Vec<Entry<'a>>,
     trace_hash: String,
-    /// Whether the marked line of a mutant was executed; null if no mutant is applied.
+    /// For mutation testing: whether the line that the mutant marks with `@reached;` was executed. Null
+    /// outside of a mutant build.
     reached: Option<bool>,
 }
 
@@ -447,7 +454,7 @@ struct Entry<'a> {
     trace_hash: String,
 }
 
-/// Two features, and the number of seeds in which they met.
+/// Two features, and the number of seeds in which they were active at the same moment.
 #[derive(Serialize)]
 struct FeaturePair {
     features: (&'static str, &'static str),

@@ -11,7 +11,7 @@ use super::verdict::{PropertyStatus, Verdict};
 use super::watch::NEVER_PANICS;
 use super::{Bounds, Registry, coverage};
 
-/// "exhaustive" only if every state found was expanded.
+/// The word for how far a check got: "exhaustive" only if every state found was expanded.
 const fn explored(report: &Report) -> &'static str {
     if report.complete { "exhaustive" } else { "incomplete" }
 }
@@ -41,7 +41,7 @@ pub(super) fn violation_heading(report: &Report) -> Option<String> {
     Some(format!("{verdict}: {}, in {}/{}", violation.property, report.protocol, report.name))
 }
 
-/// The trace of that violation: the numbered steps, and the state after the last one.
+/// The trace of the report's violation, if any: the numbered steps, and the state after the last one.
 pub(super) fn trace_text(report: &Report, width: u16) -> Option<String> {
     let violation = report.violation.as_ref()?;
     let (steps, width) = (&violation.steps, usize::from(width));
@@ -187,7 +187,8 @@ pub(super) const fn kind_name(kind: Kind) -> &'static str {
     }
 }
 
-/// The status of one property, the worst first. Worlds are named unless the property holds, or holds so far.
+/// Describes the status of one property across `reports`, worst first. Worlds in which it holds are only
+/// counted, and all others are named.
 fn status_text(name: &str, kind: Kind, reports: &[&Report]) -> String {
     let mut worlds: BTreeMap<PropertyStatus, Vec<&str>> = BTreeMap::new();
     for report in reports {
@@ -213,7 +214,7 @@ fn status_text(name: &str, kind: Kind, reports: &[&Report]) -> String {
     worlds.into_iter().map(said).collect::<Vec<_>>().join("; ")
 }
 
-/// The number of worlds in which a state meets the property's premise, unless that is all of them.
+/// A note on how many worlds met the property's premise. Empty if all of them did.
 fn premise_note(name: &str, kind: Kind, reports: &[&Report]) -> String {
     let all = reports.iter().flat_map(|report| &report.properties);
     let told = all
@@ -241,7 +242,8 @@ fn totals(reports: &[Report], level: Bounds) -> String {
     } else {
         "CPU time unknown".to_owned()
     };
-    // Later worlds reuse memory that earlier ones freed, so only the world that grew most is measured correctly.
+    // Take the bytes per state from the world in which the process grew most. Later worlds reuse memory that
+    // earlier ones freed, so the growth understates what the others needed.
     let memory = reports.iter().filter(|report| report.unique > 0).max_by_key(|report| report.memory_bytes);
     let memory = match memory {
         Some(report) if report.memory_bytes > 0 => {

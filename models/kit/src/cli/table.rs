@@ -142,7 +142,8 @@ pub(super) fn bytes(number: u64) -> String {
     }
 }
 
-/// `nodes=3, requests=1, in_flight=any`: without blanks inside a bound, so that wrapping never splits one.
+/// Formats bounds as `nodes=3, requests=1, in_flight=any`. There are no spaces around `=`, so that wrapping
+/// never splits a bound.
 pub(super) fn bounds(bounds: &Bounds) -> String {
     let bound = |(name, limit): (&&str, &Option<u64>)| {
         let limit = limit.map_or_else(|| "any".to_owned(), |limit| limit.to_string());

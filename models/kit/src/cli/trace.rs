@@ -90,7 +90,9 @@ impl<'a> OpenedTrace<'a> {
     }
 }
 
-/// A fuzz target knows only a spec, so its traces name no protocol and no world. Writes those of `place` into the header.
+/// Fills in the protocol and the world in the header of a trace that names neither, and returns the new text.
+/// A fuzz target writes such traces, because it knows only its spec. The names come from `--protocol` and
+/// `--world`, or are the only possible ones.
 fn with_names(registry: &Registry, text: String, place: &PlaceArgs) -> Result<String, String> {
     let mut header = Header::read(&text).map_err(|bad| bad.to_string())?;
     let (WorldRef::Check { name: world, .. }, "") = (&mut header.world, header.protocol.as_str()) else {
@@ -110,7 +112,8 @@ fn with_names(registry: &Registry, text: String, place: &PlaceArgs) -> Result<St
     Ok(text.replacen(unnamed, &header, 1))
 }
 
-/// The name that was `given` with `option`, or else the only one that is `known`.
+/// Resolves the command-line `option` to one of the `known` names: the one that was `given`, or else the only
+/// one there is.
 fn given_or_only(option: &str, given: Option<&str>, known: &[&str]) -> Result<String, String> {
     match (given, known) {
         (Some(name), _) if known.contains(&name) => Ok(name.to_owned()),
@@ -220,7 +223,8 @@ fn replay_text(registry: &Registry, opened: &OpenedTrace<'_>, replayed: &Replaye
     text
 }
 
-/// What a replay shows about the properties that it has not violated.
+/// The closing lines of a replay. They say whether no property was violated, and whether the one that the
+/// trace was recorded for now holds.
 fn conclusion(header: &Header, replayed: &Replayed) -> String {
     let Replayed { violations, refused, not_replayed, .. } = replayed;
     let is_whole = refused.is_none() && *not_replayed == 0;

@@ -1,4 +1,4 @@
-//! What the command line makes of a verdict, and the status of one property in a check.
+//! Maps verdicts to exit statuses and JSON names, and computes the status of a single property in a check.
 
 use crate::check::{Kind, PropertyReport, Report};
 pub(crate) use crate::report::Verdict;
@@ -33,7 +33,8 @@ impl Verdict {
     }
 }
 
-/// Whether the search has reached its end. An expected violation is the end of its world.
+/// Whether the search is finished: it expanded every state, or found the violation that its world is meant to
+/// show.
 pub(super) fn has_ended(report: &Report) -> bool {
     report.complete || matches!(Verdict::of(report), Verdict::ExpectedViolation(..))
 }

@@ -12,20 +12,21 @@ use super::{CheckArgs, Screen};
 /// The longest part of a file name that comes from a property's name, in characters.
 const SLUG_CHARS: usize = 60;
 
-/// Writes the files that `check` was asked for.
+/// Writes the trace files and drawings that `check --trace` and `check --draw` ask for.
 pub(super) struct ViolationWriter<'a> {
     command: &'static str,
     args: &'a CheckArgs,
-    /// The file for the first violation, with its format; or a folder for all, without one.
+    /// The argument of `--draw`. With a format, it is a file that gets the first violation. Without one, it
+    /// is a folder that gets all of them.
     drawn: Option<(PathBuf, Option<Format>)>,
-    /// Whether the file of the first violation is written.
+    /// Whether the single file that `--draw` named has been written.
     is_drawn: bool,
     /// The first error.
     failed: Option<String>,
 }
 
 impl<'a> ViolationWriter<'a> {
-    /// What `args` ask for, or why it is not possible.
+    /// Creates a writer for `args`. Fails if `--draw` names a file with an unknown extension.
     pub(super) fn of(command: &'static str, args: &'a CheckArgs) -> Result<Self, String> {
         let drawn = match &args.draw {
             Some(path) if path.extension().is_none() || path.is_dir() => Some((path.clone(), None)),
@@ -127,7 +128,7 @@ fn file_stem(report: &Report, violation: &Violation) -> String {
     format!("{}-{}-{}", report.protocol, report.name, slug(violation.property))
 }
 
-/// A name in the characters that are safe in file names.
+/// Converts `name` to lowercase letters, digits and hyphens, for use in a file name.
 pub(super) fn slug(name: &str) -> String {
     let mut slug = String::new();
     for c in name.chars() {

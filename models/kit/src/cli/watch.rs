@@ -14,22 +14,27 @@ use super::{Bounds, Screen, UNDECIDED, interrupt};
 const POLL: Duration = Duration::from_millis(100);
 /// The stack size of the thread that runs a check: a search may recurse.
 const STACK_BYTES: usize = 256 << 20;
-/// How long a stopped check may run without generating a state.
+/// After a check has been told to stop, how long it may go without generating a state before we consider it
+/// hung.
 const GRACE: Duration = Duration::from_secs(5);
-/// A long search also needs time to free its memory, so the grace grows by its duration divided by this.
+/// A long search also needs time to free its memory, so we extend `GRACE` by its running time divided by
+/// this.
 const GRACE_DIVISOR: u32 = 10;
 /// The property that is violated when a check panics.
 pub(super) const NEVER_PANICS: &str = "never panics";
-/// The only property in the report of an abandoned check.
+/// The pseudo-property that a hung check fails. It is the only one in the report that we write for such a
+/// check.
 const STOPS: &str = "the search ends when it is stopped";
 
-/// Receives the report of an abandoned check, publishes the results so far, and returns the exit status.
+/// A callback for when we give up on a hung check. It receives that check's report, prints all results so
+/// far, and returns the exit status.
 pub(super) type Conclude<'a> = &'a mut dyn FnMut(Report, &mut Screen<'_>) -> Result<u8, String>;
 
 /// Runs `check`, and shows its progress behind `title`.
 ///
-/// A step that never returns cannot be interrupted, and its thread borrows the check. So if a stopped check does not end, this
-/// function calls `conclude`, and ends the process.
+/// A step that never returns cannot be interrupted. We cannot detach its thread either, because it borrows
+/// `check`. So if a check does not finish after being told to stop, this function calls `conclude` and exits
+/// the process.
 pub(super) fn run_watched(
     check: &dyn Check,
     bounds: Bounds,
@@ -51,7 +56,8 @@ pub(super) fn run_watched(
     let outcome = std::thread::scope(|scope| {
         let (done, finished) = mpsc::channel::<()>();
         let work = move || {
-            // Dropped when the check returns or panics; either wakes the watching thread.
+            // `_done` is dropped when the check returns or panics. That closes the channel, which wakes up
+            // `watch`.
             let _done = done;
             check.run(bounds.into(), options, progress)
         };
@@ -66,7 +72,7 @@ pub(super) fn run_watched(
         }
         worker.join().map_err(|panic| panic_message(&*panic))
     });
-    // A panic is a violation, because a step must accept every input.
+    // Report a panic as a violation, because a machine must handle every input without panicking.
     outcome.unwrap_or_else(|state| Report {
         properties: vec![failed(NEVER_PANICS, Kind::Always)],
         violation: Some(Violation {
@@ -80,7 +86,8 @@ pub(super) fn run_watched(
     })
 }
 
-/// Waits until a check has `finished`, and stops it at its limits. Fails with the time for which the stopped check has stood still.
+/// Waits until the check has `finished`, and tells it to stop on Ctrl-C or at its time or memory limit. If it
+/// then hangs, returns an error with the time for which it has made no progress.
 fn watch(
     finished: &mpsc::Receiver<()>,
     progress: &Progress,
@@ -96,11 +103,13 @@ fn watch(
     while finished.recv_timeout(POLL) == Err(RecvTimeoutError::Timeout) {
         line.update(progress);
         line.log(screen, || progress.log_text(started.elapsed()));
-        // Each check counts its own states.
+        // Pass 0 states, so that we only enforce the time and memory limits here. The check enforces
+        // `max_states` itself.
         if options.is_exceeded(started, 0) || interrupted.load(Ordering::Relaxed) {
             progress.stop.store(true, Ordering::Relaxed);
         }
-        // Polls are counted instead of reading the clock, which also advances while the process is suspended.
+        // Measure the idle time by counting polls. The clock also advances while the process is suspended,
+        // which would make a healthy check look hung.
         let earlier = std::mem::replace(&mut states, progress.states.load(Ordering::Relaxed));
         idle = if progress.is_stopped() && states == earlier { idle + POLL } else { Duration::ZERO };
         if idle >= GRACE + started.elapsed() / GRACE_DIVISOR {
@@ -110,7 +119,8 @@ fn watch(
     Ok(())
 }
 
-/// Ends the process, because the check of `report` has stood still for the time `waited`.
+/// Gives up on a hung check, which has made no progress for `waited`: prints an error and the results so far,
+/// and exits the process.
 fn abandon(report: Report, waited: Duration, screen: &mut Screen<'_>, conclude: Conclude<'_>) -> ! {
     screen.print_error(format_args!(
         "error: {}/{} was stopped, but has neither ended nor reached a new state for {} s. Look for a step or a property that \

@@ -1,4 +1,4 @@
-//! Reads the events of one history from files, with the fields of quorate or those of Jepsen.
+//! Reads the events of one history from files, in quorate's format or in Jepsen's.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -12,16 +12,18 @@ use super::jepsen::Invocation;
 use super::records::{self, Record, name};
 use super::{HistoryArgs, Model};
 
-/// The most fields that the warning names.
+/// The maximum number of unknown fields that the warning about ignored fields lists.
 const IGNORED_MAX: usize = 20;
-/// Clients that have names instead of numbers are numbered from here.
+/// Clients that have names instead of numbers get ids from this value upwards, so that they are unlikely to
+/// collide with numbered clients.
 const FIRST_NAMED_CLIENT: u32 = 1_000_000_000;
 
-/// What the files contained beside their events.
+/// Oddities in the files that we warn about after checking them.
 #[derive(Default)]
 pub(super) struct Warnings {
     pub(super) ignored_fields: BTreeSet<String>,
-    /// Whether events were read in the order of a file, although their times have another order.
+    /// Whether we ordered Jepsen's events by their position in the file, although their `time` fields suggest
+    /// another order.
     pub(super) unordered: bool,
 }
 
@@ -73,7 +75,7 @@ pub(super) fn read<O: DeserializeOwned, R: DeserializeOwned>(
     Ok(builder.finish().with_names(reader.keys.into_iter().map(|(name, key)| (key, name))))
 }
 
-/// Converts the value of a field.
+/// Deserialises `value`. `field` names it in the error message.
 pub(super) fn typed<T: DeserializeOwned>(field: &str, value: &Value) -> Result<T, String> {
     T::deserialize(value).map_err(|error| format!("`{field}` is {value}: {error}"))
 }
@@ -87,12 +89,14 @@ fn optional(record: &mut Record, field: &str) -> Option<Value> {
     record.remove(field).filter(|value| !value.is_null())
 }
 
-/// A keyword, which JSON may spell with or without its colon.
+/// Takes a field whose value is a keyword, such as `:invoke`. In JSON it may be written with or without the
+/// colon.
 fn keyword(record: &mut Record, field: &str) -> Result<String, String> {
     Ok(name(required(record, field)?).trim_start_matches(':').to_lowercase())
 }
 
-/// A time, which JSON may quote to protect its last digits.
+/// Parses a timestamp. It may be a string, because JSON writers often quote large integers to avoid rounding
+/// them.
 fn time(field: &str, value: Value) -> Result<u64, String> {
     let text = name(value);
     text.parse()
@@ -115,7 +119,8 @@ struct Reader {
 }
 
 impl Reader {
-    /// The event of a record; `None` for a header and for Jepsen's nemesis.
+    /// Converts a record into an event. Returns `None` for a file header, and for the events of Jepsen's
+    /// nemesis (its fault injector).
     fn event(
         &mut self,
         line: usize,
@@ -196,7 +201,8 @@ impl Reader {
             other => return Err(format!("`type` is `{other}`: expected invoke, ok, fail or info")),
         };
         warnings.unordered |= !self.by_time && known_time.is_some_and(|time| time < self.latest_invocation);
-        // Positions are line numbers where possible, so that a violation points into the file.
+        // Without `--merge`, an event's time is its position in the file. We use the line number where we
+        // can, so that a violation points into the file, and count up if several events share a line.
         self.position = (self.position + 1).max(line as u64);
         let at =
             if self.by_time { time.ok_or("--merge needs a `time` in every event")?? } else { self.position };

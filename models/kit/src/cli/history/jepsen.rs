@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::Model;
 
-/// A call that waits for its completion.
+/// A Jepsen `:invoke` event that has not been completed yet.
 pub(super) struct Invocation {
     function: String,
     /// The key, if values are the pairs `[key value]` of `jepsen.independent`.
@@ -16,13 +16,15 @@ pub(super) struct Invocation {
     outcome: Outcome,
 }
 
-/// Makes the outcome of a call from the value of its `ok`.
+/// Converts the value of a Jepsen `:ok` event into the model's outcome, as JSON.
 type Outcome = fn(Value) -> Value;
 
 impl Invocation {
-    /// The call and its operation.
+    /// Translates an `:invoke` of `function` with `value`. Returns the open invocation, and the model's
+    /// operation as JSON.
     pub(super) fn new(model: Model, function: String, value: &Value) -> Result<(Self, Value), String> {
-        // The arguments of a swap and the items of a list can be pairs without a key.
+        // A two-element value is normally `[key value]`. But the arguments of `cas`, and a list with two
+        // items, are also pairs. We recognise those by their second element.
         let is_plain = |second: &Value| match (model, function.as_str()) {
             (_, "cas") => !second.is_array(),
             (Model::List, "read" | "get") => !second.is_array() && !second.is_null(),
@@ -37,7 +39,7 @@ impl Invocation {
         Ok((Self { function, key, outcome }, operation))
     }
 
-    /// The outcome of the call, from its `ok`.
+    /// Translates the `:ok` event that completes this invocation into the model's outcome.
     pub(super) fn complete(self, function: &str, value: Value) -> Result<Value, String> {
         if function != self.function {
             return Err(format!("`{function}` completes, but this process invoked `{}`", self.function));
@@ -69,19 +71,20 @@ fn translate(model: Model, function: &str, value: &Value) -> Option<(Value, Outc
         }
         (Model::Queue, "enqueue") => (json!({ "enqueue": value }), done),
         (Model::Queue, "dequeue") => (json!("dequeue"), |item| json!({ "item": item })),
-        // Jepsen's mutex has no owner: a process gets a new number after a timeout, and may still release the lock.
+        // Use the same holder id, 0, for everyone, because Jepsen's mutex has no owner. A Jepsen process gets
+        // a new number after a timeout, and may then still release the lock that it took before.
         (Model::Lock, "acquire") => (json!({ "acquire": 0 }), |value| json!({ "acquired": value != false })),
         (Model::Lock, "release") => (json!({ "release": 0 }), |value| json!({ "released": value != false })),
         _ => return None,
     })
 }
 
-/// A number as text, for the models whose values are strings.
+/// Turns a number into a string, for the models whose values are strings. Other values stay as they are.
 pub(super) fn text(value: &Value) -> Value {
     if value.is_number() { value.to_string().into() } else { value.clone() }
 }
 
-/// The error for a function that `model` lacks, with the models that have it.
+/// The error message for a Jepsen function that `model` does not have. It suggests the models that do.
 fn unknown(model: Model, function: &str) -> String {
     let option = |model: &Model| format!("--model {model:?}").to_lowercase();
     let all = <Model as clap::ValueEnum>::value_variants().iter();

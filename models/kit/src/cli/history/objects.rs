@@ -1,4 +1,5 @@
-//! Objects that only the command line has: a string with appends, and any object with another initial state.
+//! Sequential specifications that only the `history` command uses: a string with appends, and a wrapper that
+//! gives any object another initial state.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -9,8 +10,9 @@ use crate::history::{Access, HistoryOf, KvOutcome, NoHints, Observed, SearchHint
 
 /// A string, empty at first.
 ///
-/// Each order of concurrent appends gives another string. A string with which no read of the history begins explains no
-/// read until it is replaced, so all such strings are one state, `None`.
+/// Every order of concurrent appends gives a different string, which would blow up the search. But a string
+/// that is not a prefix of any value in `reads` cannot explain a read until a `Set` replaces it. So we merge
+/// all such strings into one state, `None`.
 pub(super) struct Text {
     reads: BTreeSet<String>,
 }
@@ -72,7 +74,7 @@ impl Sequential for Text {
         outcome: Option<&KvOutcome>,
     ) -> Step<Self::State> {
         match (operation, outcome) {
-            // A read of null found the empty string.
+            // Treat a read that returned null as a read of the empty string.
             (TextOperation::Get, Some(KvOutcome::Value(read)))
                 if state.as_deref() == read.as_deref().or(Some("")) =>
             {
@@ -129,7 +131,8 @@ impl<S: Sequential> Sequential for Initialized<S> {
         self.object.access(operation, outcome)
     }
 
-    /// The hints of an object may rely on its own initial state.
+    /// Uses the inner object's hints only if the initial state is unchanged, because they may assume it. For
+    /// example, the hints of a list assume that it starts empty.
     fn search_hints<'a>(
         &'a self,
         history: &mut dyn Iterator<Item = Observed<'a, S::Operation, S::Outcome>>,

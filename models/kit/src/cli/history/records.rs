@@ -9,10 +9,11 @@ pub(super) type Record = Map<String, Value>;
 /// Receives each record with the number of its first line.
 type Visitor<'a> = dyn FnMut(usize, Record) -> Result<(), String> + 'a;
 
-/// The deepest nesting of EDN, as for JSON.
+/// The maximum nesting depth of EDN values. It is the same limit that `serde_json` applies to JSON.
 const DEPTH_MAX: usize = 128;
 
-/// Decodes UTF-8, UTF-16 with a byte order mark, or else Latin-1, under which distinct values stay distinct.
+/// Decodes a file as UTF-16 if it has a byte order mark, and otherwise as UTF-8. Invalid UTF-8 is read as
+/// Latin-1, because a lossy conversion could make distinct values equal.
 pub(super) fn decode(bytes: Vec<u8>) -> Result<String, String> {
     let utf16 = |unit: fn([u8; 2]) -> u16| {
         let units = bytes.as_chunks().0.iter().copied().map(unit);
@@ -66,7 +67,7 @@ pub(super) fn for_each(text: &str, visit: &mut Visitor<'_>) -> Result<(), String
     }
 }
 
-/// A value from the command line or a column of a log: JSON, EDN, or else plain text.
+/// Parses a value from the command line or from a column of a log: as JSON, as EDN, or else as plain text.
 pub(super) fn value(text: &str) -> Value {
     match serde_json::from_str(text).map(|value| (value, "")).or_else(|_| first_edn(text)) {
         Ok((value, "")) => value,
@@ -127,7 +128,7 @@ fn to_json(edn: &Edn<'_>, depth: usize) -> Option<Value> {
     })
 }
 
-/// A value as the name of a field, a key or a client.
+/// Converts a value into a string, for use as the name of a field, a key or a client.
 pub(super) fn name(value: Value) -> String {
     match value {
         Value::String(text) => text,
@@ -150,11 +151,13 @@ fn log_line(mut text: &str) -> Result<Option<Record>, String> {
     while !text.is_empty() {
         let (word, rest) = first_word(text);
         let (kind, columns) = first_word(rest);
-        // A number after a keyword belongs to a printed map, as in `:count 3 :ok 2`.
+        // A number that directly follows a keyword is not a process number. It belongs to a map in some log
+        // message, as in `:count 3 :ok 2`.
         let process = word.parse::<u64>().ok().filter(|_| !before.trim_start_matches('{').starts_with(':'));
         if let (Some(process), ":invoke" | ":ok" | ":fail" | ":info") = (process, kind) {
             let (function, columns) = first_word(columns);
-            // An error may follow the value. Only tabs can delimit a value that is text without quotes.
+            // The value may be followed by an error message. If the columns are separated by tabs, we take
+            // the next column, which may be unquoted text. Otherwise we parse one EDN value.
             let value = match kind {
                 ":fail" | ":info" => Value::Null,
                 _ if columns.is_empty() => return Err("the event has no value: is the line complete?".into()),

@@ -1,15 +1,17 @@
-//! Finds the function bodies of a Rust file that can be exchanged while the program runs.
+//! Finds the function bodies in a Rust file that `schemata.rs` can replace with a run-time `match` between
+//! the original and mutated versions.
 
 use std::ops::Range;
 
-/// A token, after its byte offset.
+/// A token's byte offset and text.
 type Token<'a> = (usize, &'a str);
 
-/// The bodies of the outermost functions in `text`, with their braces.
+/// The byte ranges, including the braces, of the bodies of the outermost functions in `text`.
 ///
-/// These are left out, because their text has effects beyond a call at run time: a `const fn`, a function that returns
-/// `impl Trait` or contains an `impl` block, and a function in the definition or the arguments of a macro. The inside of an
-/// `async` block does not change its type, so those blocks stand in for a function that returns `impl Trait`.
+/// We leave out bodies that also have an effect at compile time, because a run-time `match` cannot switch
+/// that: a `const fn`, a function that returns `impl Trait` or contains an `impl` block, and a function in
+/// the definition or the arguments of a macro. For a function that returns `impl Trait`, we return the bodies
+/// of its `async` blocks instead, because they can be switched without affecting the return type.
 pub(super) fn exchangeable(text: &str) -> Vec<Range<usize>> {
     let tokens = tokens(text);
     let word = |at: usize| tokens.get(at).map_or("", |token| token.1);
@@ -45,7 +47,7 @@ pub(super) fn exchangeable(text: &str) -> Vec<Range<usize>> {
     bodies
 }
 
-/// The index of the bracket that closes the one at `start`; `start` if that token is no bracket.
+/// The index of the bracket that closes the one at `start`. Returns `start` if that token is not a bracket.
 fn group_end(tokens: &[Token<'_>], start: usize) -> usize {
     let mut depth = 0;
     let closes = |at: &usize| {
@@ -73,7 +75,7 @@ fn tokens(text: &str) -> Vec<Token<'_>> {
     tokens
 }
 
-/// The length of the token or comment at the start of `text`; `None` if only the end of the text ends it.
+/// The length of the token or comment at the start of `text`. `None` if it runs to the end of the text.
 fn token_length(text: &str) -> Option<usize> {
     let through = |from: usize, end: &str| Some(from + text.get(from..)?.find(end)? + end.len());
     let word = text.find(|letter: char| !letter.is_alphanumeric() && letter != '_')?;
@@ -104,7 +106,8 @@ fn token_length(text: &str) -> Option<usize> {
             Some(at + 1)
         }
         [b'\'', b'\\', ..] => through(3, "'"),
-        // A lifetime has no second quote.
+        // A quote starts a char literal only if another one follows two characters later. Otherwise it starts
+        // a lifetime.
         [b'\'', ..] if text.chars().nth(2) == Some('\'') => through(1, "'"),
         _ => text.chars().next().map(char::len_utf8),
     }

@@ -1,4 +1,4 @@
-//! The result of one explorer for one mutant.
+//! What one explorer (the exhaustive search or the simulator) found when it ran one mutant.
 
 use serde::Serialize;
 
@@ -43,16 +43,17 @@ pub(crate) struct Finding {
     pub(crate) steps: Option<usize>,
     /// Whether the marked line was executed; null if no line is marked.
     pub(crate) reached: Option<bool>,
-    /// The argument in the mutant's file why this explorer cannot find it.
+    /// The explanation in the mutant's file of why this explorer cannot find it, if there is one.
     pub(crate) argument: Option<String>,
-    /// Whether the argument applies to this run: a longer run may find more than the argument allows for.
+    /// Whether this run used the default bounds or seeds, for which `argument` was written. Only then is it
+    /// an error to find the mutant despite the argument, because a larger run may legitimately find more.
     pub(crate) binding: bool,
     /// What went wrong, or which parts did not end.
     pub(crate) detail: Option<String>,
 }
 
 impl Finding {
-    /// A finding without a violation so far.
+    /// An initial finding with the verdict `Missed`, for the caller to fill in.
     pub(crate) fn missed(explorer: &str, argument: Option<&String>, binding: bool) -> Self {
         Self {
             verdict: Verdict::Missed,
@@ -72,7 +73,8 @@ impl Finding {
         }
     }
 
-    /// Sets the verdict of a run that left results; only the properties in `expected` count.
+    /// Derives the verdict from `property` and `reached`. A violation counts as finding the mutant only if
+    /// its property is in `expected`.
     pub(crate) fn set_verdict(&mut self, expected: &[&String]) {
         self.verdict = match &self.property {
             Some(violated) if expected.contains(&violated) => Verdict::Found,
@@ -81,7 +83,7 @@ impl Finding {
         };
     }
 
-    /// The finding of a run that left no results.
+    /// Marks this finding as `Failed`, because the run produced no results.
     pub(crate) fn failed(mut self, why: String) -> Self {
         (self.verdict, self.detail) = (Verdict::Failed, Some(why));
         self
@@ -92,7 +94,8 @@ impl Finding {
         self.verdict == Verdict::Found
     }
 
-    /// How this finding contradicts the claims of `mutant`, if it does.
+    /// Compares this finding with what the mutant's file claims, and describes the contradiction if there is
+    /// one.
     pub(crate) fn mismatch(&self, mutant: &Mutant, role: Role) -> Option<String> {
         let (who, key) = (role.name(), role.key());
         let detail = self.detail.as_ref().map_or_else(String::new, |detail| format!("; {detail}"));
@@ -118,7 +121,7 @@ impl Finding {
     }
 }
 
-/// An explorer.
+/// Which of the two explorers ran a mutant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     /// The exhaustive checks.
@@ -136,7 +139,7 @@ impl Role {
         }
     }
 
-    /// The key in a mutant's file that argues why this explorer misses it.
+    /// The key with which a mutant's file explains why this explorer misses it.
     const fn key(self) -> &'static str {
         match self {
             Self::Search => "search_misses",
@@ -144,7 +147,7 @@ impl Role {
         }
     }
 
-    /// The properties of which one must be violated.
+    /// The properties that count as finding the mutant if this explorer violates one of them.
     pub(crate) fn expected(self, spec: &super::spec::Spec) -> Vec<&String> {
         let further: &[String] = if self == Self::Simulator { &spec.simulator_expect } else { &[] };
         spec.expect.iter().chain(further).collect()

@@ -40,12 +40,12 @@ pub(crate) enum Outcome {
     Survived,
     /// No explorer executed the edited line.
     NotReached,
-    /// No explorer that ran finds the mutant, as its file argues; the file expects an explorer that did not run to find
-    /// it.
+    /// The only explorer that ran missed the mutant, and the mutant's file explains why. The other explorer
+    /// is expected to find it.
     Missed,
     /// No property was violated, as the mutant's file argues.
     Equivalent,
-    /// The mutant was not applied, as its file argues.
+    /// The file explains why this bug cannot be written for this code.
     Inapplicable,
     /// The edit no longer matches the sources, or the file names something that does not exist.
     Stale,
@@ -115,7 +115,8 @@ pub(crate) struct Grade {
 }
 
 impl Grade {
-    /// The finding of the search, or of the simulator if only that found the mutant or only that was run.
+    /// The finding to show for this mutant: the first that found it, preferring the search. If neither did,
+    /// the finding of the search, or of the simulator if only that ran.
     pub(crate) fn decisive_finding(&self) -> Option<&Finding> {
         let found = |finding: &&Finding| finding.verdict == Verdict::Found;
         let (search, simulator) = (self.search.as_ref(), self.simulator.as_ref());
@@ -168,7 +169,8 @@ impl Grade {
         grade
     }
 
-    /// Sets the outcome of a mutant that is claimed to violate nothing. Returns the findings that contradict the claim.
+    /// Grades a mutant whose file claims that it violates nothing, because it is equivalent or inapplicable.
+    /// Returns a message for each finding that contradicts that claim.
     fn set_argued_outcome(&mut self, argued: Outcome, findings: &[(Role, &Finding)]) -> Vec<String> {
         let failed = findings.iter().filter(|(_, finding)| finding.verdict == Verdict::Failed);
         let failed: Vec<String> =
@@ -192,7 +194,7 @@ impl Grade {
     }
 }
 
-/// The outcome of a mutant that must be killed.
+/// The outcome of an ordinary mutant, which some explorer should detect. `found` says whether one did.
 fn outcome_of(findings: &[(Role, &Finding)], found: bool) -> Outcome {
     let all = |verdict| findings.iter().all(|(_, finding)| finding.verdict == verdict);
     let argued = |(_, finding): &(Role, &Finding)| {

@@ -8,7 +8,7 @@ use super::finding::Finding;
 use super::grade::{Grade, OUTCOMES};
 use super::summary::violated_properties;
 
-/// The table of all mutants, and the arguments below it.
+/// The whole page: a table of all mutants, followed by the explanations from their files.
 pub(super) fn page(command: &str, args: &MutantsArgs, grades: &[Grade]) -> String {
     let mut text = format!(
         "`{command} mutants`, {} bounds, seeds {}..{} of {} events each.\n\n",
@@ -63,7 +63,8 @@ fn row(grade: &Grade) -> String {
     format!("| {} |\n", cells.map(|cell| escaped(&cell)).join(" | "))
 }
 
-/// Why an explorer misses a mutant, and how the findings contradict the mutant's file.
+/// The list items below the table for one mutant: why it is equivalent or why an explorer misses it, and how
+/// the findings contradict its file.
 fn arguments(grade: &Grade) -> String {
     let missed = |who: &str, finding: &Option<Finding>| {
         let finding = finding.as_ref().filter(|finding| !finding.is_found())?;

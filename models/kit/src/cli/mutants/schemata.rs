@@ -1,8 +1,8 @@
 //! Mutant schemata: one build contains many mutants, and an environment variable selects one for each process.
 //!
-//! The body of each edited function becomes `match SELECTED { Some(7) => { edited } _ => { original } }`. A mutant
-//! gets a build of its own if it changes anything but [exchangeable](bodies::exchangeable) bodies, or if the compiler
-//! rejects one of its arms.
+//! The body of each edited function becomes `match SELECTED { Some(7) => { edited } _ => { original } }`,
+//! with one *arm* per mutant. A mutant gets a separate build if it changes anything other than
+//! [exchangeable](bodies::exchangeable) function bodies, or if one of its arms does not compile.
 //!
 //! `examples/plant.rs` includes this file, `bodies.rs` and `sources.rs`, so they use only the standard library.
 
@@ -16,22 +16,22 @@ use super::sources::{Change, Sources};
 /// The environment variable that selects a mutant of a shared build.
 pub(super) const SELECTION: &str = "QUORATE_MUTANT";
 
-/// The body of one function as one mutant has it.
+/// One mutant's version of one function body. It becomes an arm of the generated `match`.
 #[derive(Debug)]
 struct Arm {
     mutant: usize,
     file: PathBuf,
-    /// The place of the original body in the file.
+    /// The byte range of the original body in the file.
     original: Range<usize>,
     text: String,
 }
 
-/// The place of an [`Arm`] in the file that is compiled.
+/// Where an [`Arm`] ended up in the generated file, so that we can trace a compiler error back to its mutant.
 #[derive(Debug)]
 struct Placed<'a> {
     arm: &'a Arm,
     bytes: Range<usize>,
-    /// The whole `match`.
+    /// The byte range of the whole `match` that contains the arm.
     body: Range<usize>,
 }
 
@@ -63,7 +63,8 @@ pub(crate) fn build_together<T>(
     None
 }
 
-/// The bodies that `change` edits; `None` if it edits anything else.
+/// One `Arm` for each function body that the change edits. `None` if it also edits anything outside of those
+/// bodies.
 fn arms_of(mutant: usize, Change { file, before, after }: &Change) -> Option<Vec<Arm>> {
     let (old, new) = (bodies::exchangeable(before), bodies::exchangeable(after));
     if file.extension()? != "rs" || around(before, &old) != around(after, &new) {
@@ -81,7 +82,7 @@ fn around<'a>(text: &'a str, bodies: &[Range<usize>]) -> Vec<&'a str> {
     starts.zip(ends).map(|(start, end)| &text[start..end]).collect()
 }
 
-/// The files with all `arms`.
+/// Generates the source files with all `arms` inserted. Also returns where each arm ended up.
 fn schemata<'a>(sources: &Sources<'_>, arms: &'a [Arm]) -> Option<(Vec<Change>, Vec<Placed<'a>>)> {
     let mut by_file: BTreeMap<&Path, Vec<&Arm>> = BTreeMap::new();
     for arm in arms {
@@ -117,10 +118,12 @@ fn with_arms<'a>(text: &str, mut arms: Vec<&'a Arm>, selector: &str, placed: &mu
     out + &text[copied..]
 }
 
-/// The expression that reads the selection. It needs no item outside of the body, so it works in any crate, also with `no_std`.
+/// The Rust expression, inserted into each `match`, that reads the selected mutant from the environment. It
+/// is self-contained, so it works in any crate, even with `no_std`.
 ///
-/// It panics without the variable. So a build script or a macro that calls an edited function fails the shared build;
-/// otherwise it would use the original body, whichever mutant is selected later.
+/// It deliberately panics if the variable is unset, as it is during the build. So if a build script or a
+/// procedural macro calls an edited function, the shared build fails. Otherwise it would silently bake in the
+/// original body, whichever mutant is selected later.
 fn selector() -> String {
     format!(
         "{{ extern crate std; use std::{{env, option::Option, sync::LazyLock}}; \
@@ -129,7 +132,8 @@ fn selector() -> String {
     )
 }
 
-/// The mutants that may have caused errors at `places`: the owner of the arm, or else all mutants of the function.
+/// The mutants to blame for the compiler errors at `places`. An error inside an arm belongs to that arm's
+/// mutant. An error elsewhere in the `match` is blamed on all mutants of that function.
 fn blamed(placed: &[Placed<'_>], places: &[(PathBuf, usize)]) -> BTreeSet<usize> {
     let mut blamed = BTreeSet::new();
     for (file, byte) in places {

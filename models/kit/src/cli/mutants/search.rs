@@ -13,7 +13,8 @@ use super::spec::{Claim, Mutant};
 use super::workspace_copy::{Binary, RunError, WorkspaceCopy};
 use super::{GRACE, TIMEOUT_SECONDS, parse_results};
 
-/// The default limit of distinct states: a bug may make a world far larger.
+/// The default limit on distinct states for a mutant, whose bug may make a world far larger than it normally
+/// is.
 const STATES_MAX: u64 = 50_000_000;
 
 /// The part of the document of `check --json` that is read here.
@@ -69,7 +70,8 @@ impl RunCheck {
     }
 }
 
-/// Runs the checks of `protocol` in the copy, up to the first that violates a property in `until`.
+/// Runs the `check` command of `binary` for `protocol`, and parses its results. It stops at the first world
+/// that violates a property in `until`.
 pub(super) fn run(
     copy: &WorkspaceCopy,
     args: &MutantsArgs,
@@ -84,7 +86,8 @@ pub(super) fn run(
     let mut call = vec!["check".to_owned(), protocol.name.to_owned()];
     call.extend(["--bounds".to_owned(), args.bounds.name().to_owned()]);
     call.extend(["--timeout".to_owned(), timeout.to_string()]);
-    // With one thread, the first violated property is the same each time.
+    // Default to one thread if we stop at a violation, so that the property that is violated first is the
+    // same in every run.
     let threads = limits.threads.or_else(|| (!until.is_empty()).then_some(1));
     call.extend(threads.map(|threads| format!("--threads={threads}")));
     call.push(format!("--max-states={}", limits.max_states.unwrap_or(STATES_MAX)));
@@ -98,7 +101,8 @@ pub(super) fn run(
     Ok((status, parse_results(&text)?))
 }
 
-/// Runs the checks on a mutant. `marked` if its edited line records that it was executed.
+/// Runs the exhaustive checks on a mutant. `marked` says whether its edit contains `@reached;`, which records
+/// that the line was executed.
 pub(super) fn evaluate(
     copy: &WorkspaceCopy,
     args: &MutantsArgs,
@@ -108,7 +112,8 @@ pub(super) fn evaluate(
     marked: bool,
 ) -> Finding {
     let spec = &mutant.spec;
-    // A mutant that is claimed to violate nothing must not violate any property: stop at the first violation.
+    // If the file claims that the mutant is harmless, any violation refutes that. An empty name makes
+    // `--fail-fast` stop at any property.
     let any = [String::new()];
     let until = if spec.expected_outcome == Claim::Killed { &spec.expect[..] } else { &any[..] };
     let finding =
@@ -126,7 +131,8 @@ pub(super) fn evaluate(
     }
 }
 
-/// The finding that follows from `run`.
+/// Fills in `finding` from the results of `run`. If several properties were violated, it prefers one that the
+/// mutant's file expects.
 fn interpret(mut finding: Finding, mutant: &Mutant, run: &Run, marked: bool) -> Finding {
     let expected = Role::Search.expected(&mutant.spec);
     let violated =

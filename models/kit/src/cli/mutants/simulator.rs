@@ -57,14 +57,16 @@ pub(super) fn run(
     call.push(format!("--seeds={}..{}", args.seeds.start, args.seeds.end));
     call.push(format!("--events={}", args.events));
     call.extend(args.no_traces.then(|| "--no-traces".to_owned()));
-    // The first failing seed is the same for any number of threads.
+    // Unlike the search, the simulator need not be limited to one thread. It reports the same first failing
+    // seed with any number.
     call.extend(args.limits.threads.map(|threads| format!("--threads={threads}")));
     let limit = Duration::from_secs(args.limits.timeout.unwrap_or(TIMEOUT_SECONDS)).saturating_add(GRACE);
     let (status, text) = copy.run(binary, &call, limit)?;
     Ok((status, parse_results(&text)?))
 }
 
-/// Runs the simulator on a mutant. `marked` if its edited line records that it was executed.
+/// Runs the simulator on a mutant. `marked` says whether its edit contains `@reached;`, which records that
+/// the line was executed.
 pub(super) fn evaluate(
     copy: &WorkspaceCopy,
     args: &MutantsArgs,
@@ -80,7 +82,7 @@ pub(super) fn evaluate(
     }
 }
 
-/// The finding that follows from `run`.
+/// Fills in `finding` from the results of `run`.
 fn interpret(mut finding: Finding, args: &MutantsArgs, mutant: &Mutant, run: &Run, marked: bool) -> Finding {
     finding.reached = run.reached.filter(|_| marked);
     let [simulation] = &run.simulations[..] else {
@@ -99,8 +101,9 @@ fn interpret(mut finding: Finding, args: &MutantsArgs, mutant: &Mutant, run: &Ru
     } else {
         return finding.failed(format!("it was stopped after {} seeds", simulation.seeds));
     }
-    // The simulator is deterministic, so the argument in a mutant's file applies to the default seeds. Other seeds may
-    // find more.
+    // A file's `simulator_misses` claim is about the default seeds and number of events, with which the
+    // simulator always gives the same result. Other settings may legitimately find more, so we don't enforce
+    // the claim for them.
     let usual = super::super::simulate::seeds(SEEDS)
         .is_ok_and(|usual| args.events == EVENTS && finding.seed.is_none_or(|seed| usual.contains(&seed)));
     finding.binding = usual;
@@ -108,12 +111,14 @@ fn interpret(mut finding: Finding, args: &MutantsArgs, mutant: &Mutant, run: &Ru
     finding
 }
 
-/// The finding of a simulation that ended without results. A panic counts as a violation, though of an unknown seed.
+/// Fills in `finding` for a simulation that exited without writing results. If it panicked, that counts as a
+/// violation of `NEVER_PANICS`, although we don't know the seed.
 fn interpret_failure(mut finding: Finding, mutant: &Mutant, marked: bool, lost: RunError) -> Finding {
     match lost {
         RunError::Failed(why) => finding.failed(why),
         RunError::Panicked(why) => {
-            // The panic counts as reaching the marked line.
+            // The process died before it could report whether the marked line ran. We assume that it did,
+            // since the mutant caused a panic.
             finding.reached = marked.then_some(true);
             (finding.property, finding.detail) = (Some(NEVER_PANICS.to_owned()), Some(why));
             finding.binding = true;

@@ -6,7 +6,8 @@ use std::path::{Component, Path, PathBuf};
 /// The source files of a workspace.
 pub(crate) struct Sources<'a> {
     pub(crate) root: &'a Path,
-    /// Generated code at the end of a file, which no edit matches.
+    /// Text that we have appended to one of the files ourselves. It is ignored when we count the matches of
+    /// an edit.
     pub(crate) appendix: &'a str,
 }
 
@@ -29,14 +30,16 @@ pub(crate) struct AppliedEdits {
 impl Drop for AppliedEdits {
     fn drop(&mut self) {
         for (file, text) in &self.before {
-            // If this fails, git or the next update of the copy restores the file.
+            // We can ignore a failure. In the real tree, git can restore the file, and in the workspace copy
+            // the next sync does.
             let _restored = fs::write(file, text);
         }
     }
 }
 
 impl Sources<'_> {
-    /// Adds one edit to the `changes` of a mutant, or returns why it no longer matches.
+    /// Replaces `find` with `replace` in the pending `changes` to `file`, without writing anything. Fails
+    /// unless `find` occurs exactly once.
     pub(crate) fn edit(
         &self,
         changes: &mut Vec<Change>,
@@ -58,7 +61,7 @@ impl Sources<'_> {
         Ok(())
     }
 
-    /// Writes `changes`.
+    /// Writes `changes` to disk. Dropping the result restores the original files.
     pub(crate) fn apply(&self, changes: Vec<Change>) -> Result<AppliedEdits, String> {
         let mut applied = AppliedEdits { before: Vec::new() };
         for Change { file, before, after } in changes {

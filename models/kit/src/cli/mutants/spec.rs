@@ -18,9 +18,9 @@
 //! replace = '''@reached; cx.send_immediate(from, Message::RequestVoteReply { term, granted, store });'''
 //! ```
 //!
-//! `@reached;` becomes a statement that records that the line was executed. It distinguishes missing properties from worlds that are
-//! too small, so add it wherever possible. It does not work in a `const fn`, and needs a block where an expression is expected:
-//! `{ @reached; true }`.
+//! `@reached;` becomes a statement that records that the line was executed. If a mutant survives, that tells
+//! you whether a property is missing or the worlds are too small, so add it wherever possible. It does not
+//! work in a `const fn`, and needs a block where an expression is expected: `{ @reached; true }`.
 //!
 //! Each explorer must find each mutant, or the file explains why it cannot. `expect` names every property that may be violated first.
 //! `grade.rs` defines these rules and the outcomes.
@@ -77,9 +77,10 @@ pub(crate) enum Claim {
     /// An expected property is violated.
     #[default]
     Killed,
-    /// The edit is no bug and violates nothing, as argued. It is applied nevertheless, if there is one.
+    /// The edit is not really a bug, as the file's `argument` explains. If there is an edit, we still apply
+    /// it, to confirm that it violates nothing.
     Equivalent,
-    /// The bug cannot be written for this code, as argued.
+    /// The bug cannot be written for this code, as the file's `argument` explains.
     Inapplicable,
 }
 
@@ -105,7 +106,7 @@ pub(crate) struct Mutant {
 }
 
 impl Spec {
-    /// The claim in a few words.
+    /// What the mutant must violate, in a few words, for the `list` command.
     pub(crate) fn claim(&self) -> String {
         match self.expected_outcome {
             Claim::Killed if self.expect.is_empty() => self.simulator_expect.join(" or "),
@@ -115,12 +116,12 @@ impl Spec {
         }
     }
 
-    /// Whether any edit marks its line.
+    /// Whether any edit contains `@reached;`, so that we can tell whether the edited line was executed.
     pub(crate) fn is_marked(&self) -> bool {
         self.edit.iter().any(|edit| edit.replace.contains(TOKEN))
     }
 
-    /// Whether the file has claims about single explorers.
+    /// Whether the file sets any of the keys that apply to only the search or only the simulator.
     fn has_explorer_claims(&self) -> bool {
         !self.simulator_expect.is_empty() || self.search_misses.is_some() || self.simulator_misses.is_some()
     }
@@ -158,7 +159,8 @@ impl Spec {
 
 /// Loads all mutants of the known protocols from `folder`, ordered by protocol and name.
 ///
-/// If the list `is_complete`, a folder that belongs to no protocol is an error: its mutants would never be graded.
+/// `is_complete` says that `protocols` lists every protocol. A folder for any other name is then an error,
+/// because its mutants would silently never run.
 pub(crate) fn load(folder: &Path, protocols: &[&str], is_complete: bool) -> Result<Vec<Mutant>, String> {
     let unreadable = |error: std::io::Error| format!("{} cannot be read: {error}", folder.display());
     let mut mutants = Vec::new();

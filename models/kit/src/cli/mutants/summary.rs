@@ -16,7 +16,7 @@ pub(super) fn grade_text(grade: &Grade) -> String {
     parts.join(": ")
 }
 
-/// The finding of one explorer.
+/// Describes what one explorer found, in a few words.
 fn finding_text(finding: &Finding) -> String {
     let place = match (&finding.world, finding.seed) {
         (Some(world), _) => format!(" in {world}"),
@@ -88,7 +88,8 @@ fn row(grade: &Grade) -> Row {
     Row { cells, notes }
 }
 
-/// The violated properties; only one if both explorers found the same.
+/// The properties that the search and the simulator found violated, as text. If both found the same one, it
+/// is named once.
 pub(super) fn violated_properties(grade: &Grade) -> Option<String> {
     let property = |finding: &Option<Finding>| finding.as_ref().and_then(|finding| finding.property.clone());
     match (property(&grade.search), property(&grade.simulator)) {
@@ -98,7 +99,8 @@ pub(super) fn violated_properties(grade: &Grade) -> Option<String> {
     }
 }
 
-/// The arguments in a mutant's file, and how the findings contradict them.
+/// The remarks below the table for one mutant: the explanations from its file, and how the findings
+/// contradict them.
 fn remarks(grade: &Grade, width: u16) -> String {
     let head = format!("{}/{} ", grade.protocol, grade.name);
     let mut said: Vec<String> = Vec::new();

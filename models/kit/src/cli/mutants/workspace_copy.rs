@@ -15,7 +15,7 @@ use super::schemata::SELECTION;
 use super::sources::{Change, Sources};
 use super::spec::{Edit, TOKEN};
 
-/// The flag that is appended to the marked crate in the copy.
+/// Code that we append to the copy of `MutantConfig::marker_file`. A mutant's `@reached;` sets this flag.
 const MARK: &str = "\n/// Set once a planted line is executed.\n\
     pub static PLANTED: core::sync::atomic::AtomicBool = core::sync::atomic::AtomicBool::new(false);\n";
 /// Mutants are built with this profile, if the workspace defines it.
@@ -24,7 +24,7 @@ const CHECKS_PROFILE: &str = "checks";
 const SKIPPED: [&str; 4] = ["target", "corpus", "artifacts", "node_modules"];
 /// The exit status of a program whose main thread panicked.
 const PANICKED: i32 = 101;
-/// The interval between two checks whether the process has ended.
+/// How often we poll whether the child process has exited.
 const POLL: Duration = Duration::from_millis(20);
 
 /// A copy of the workspace.
@@ -37,14 +37,14 @@ pub(crate) struct WorkspaceCopy {
     tree: PathBuf,
     /// The protocols that are checked.
     protocols: Vec<&'static str>,
-    /// Held while the copy is in use.
+    /// The lock file that keeps other runs from using the copy at the same time.
     lock: File,
 }
 
 impl Drop for WorkspaceCopy {
     fn drop(&mut self) {
-        // Unlock explicitly, because closing the file is not enough: another thread may be starting a process that
-        // inherited the file and its lock.
+        // Unlock explicitly. Closing the file is not enough if another thread is spawning a process right
+        // now, because the child inherits the descriptor and keeps the lock until it calls `exec`.
         let _unlocked = self.lock.unlock();
     }
 }
@@ -99,7 +99,8 @@ impl WorkspaceCopy {
         Ok(copy)
     }
 
-    /// Makes the folder `below` of the copy equal to that of `root`, except for the marker code.
+    /// Recursively makes the directory `below` in the copy match the one in `root`, apart from the code that
+    /// `with_marker` adds. Hidden files and build output are left out.
     fn sync(&self, root: &Path, below: &Path) -> std::io::Result<()> {
         let mut kept = BTreeSet::new();
         fs::create_dir_all(self.tree.join(below))?;
@@ -132,7 +133,8 @@ impl WorkspaceCopy {
         Ok(())
     }
 
-    /// The content of the file at `path` in the copy: unchanged, except for the two files that get the marker code.
+    /// The content that the file at `path` gets in the copy. Two files differ from the original: the one that
+    /// gets the `PLANTED` flag, and the one whose `reached` function reads it.
     fn with_marker(&self, path: &Path, mut bytes: Vec<u8>) -> Vec<u8> {
         if path == self.config.marker_file {
             bytes.extend_from_slice(MARK.as_bytes());
@@ -164,7 +166,8 @@ impl WorkspaceCopy {
         Ok(changes)
     }
 
-    /// The replacement of `edit`, with its marker expanded.
+    /// The replacement text of `edit`, with `@reached;` expanded into a statement that sets the `PLANTED`
+    /// flag.
     fn replacement(&self, edit: &Edit) -> String {
         let is_marked = self.config.marker_file.parent().is_some_and(|folder| edit.file.starts_with(folder));
         let path = if is_marked { "crate" } else { &self.config.marker_crate };
@@ -179,7 +182,8 @@ impl WorkspaceCopy {
         let failed = |error: &dyn Display| unplaced(format!("cargo could not be run: {error}"));
         let mut output = File::create(&log).map_err(|error| failed(&error))?;
         let mut flags = std::env::var("RUSTFLAGS").unwrap_or_default();
-        // A mutant may leave a variable unused.
+        // A mutant may cause warnings, such as an unused variable. Don't let `deny` lints turn those into a
+        // failed build.
         flags.push_str(" --cap-lints=warn");
         let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
             .args(["build", "--message-format", "json"])
@@ -218,7 +222,8 @@ impl WorkspaceCopy {
         binary.ok_or_else(|| unplaced(format!("package {} has no binary", self.config.package)))
     }
 
-    /// The profile of the build. Cargo itself reports a manifest that cannot be read.
+    /// The cargo profile to build with: `checks` if the workspace defines it, otherwise `dev`. We ignore an
+    /// unreadable manifest, because cargo will report it.
     fn profile(&self) -> &'static str {
         let text = fs::read_to_string(self.tree.join("Cargo.toml")).unwrap_or_default();
         let manifest: toml::Table = toml::from_str(&text).unwrap_or_default();
@@ -281,7 +286,8 @@ impl WorkspaceCopy {
     }
 }
 
-/// The places of a diagnostic of the compiler, with the calls of the macros that it arose in.
+/// The files and byte offsets that a compiler diagnostic points to. For an error inside a macro, this
+/// includes the call sites of the macro.
 fn error_places(diagnostic: &serde_json::Value) -> Vec<(PathBuf, usize)> {
     let mut places = Vec::new();
     let spans = diagnostic["spans"].as_array().into_iter().flatten();

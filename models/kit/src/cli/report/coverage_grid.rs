@@ -42,7 +42,8 @@ fn grid(coverage: &Coverage) -> Markup {
     }
 }
 
-/// One cell with the number of occurrences. Its shade grows with the logarithm.
+/// The grid cell that shows how often `input` occurred in `phase`. Its shade is logarithmic, relative to the
+/// largest count `most`.
 #[allow(clippy::cast_precision_loss, reason = "a shade")]
 fn cell(coverage: &Coverage, phase: &str, input: &str, most: u64) -> Markup {
     let times = coverage.input_count(phase, input);

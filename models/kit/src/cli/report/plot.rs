@@ -8,9 +8,9 @@ use crate::check::Report;
 
 /// The size of a plot, in pixels.
 const SIZE: (u32, u32) = (1100, 420);
-/// The number of points of a small plot: more would not be visible.
+/// The maximum number of points in a `sparkline`. More would not be visible.
 const POINTS: usize = 60;
-/// The most worlds that get their own line.
+/// The maximum number of worlds that get a line in the plot.
 const LINES: usize = 12;
 
 /// The number of states first found at each depth, with one line for each of the largest worlds.
@@ -64,7 +64,8 @@ fn draw(svg: &mut String, reports: &[&&Report]) -> Result<(), Box<dyn std::error
     Ok(())
 }
 
-/// The depths worth showing: a depth-first search also follows long paths with hardly any new states.
+/// The prefix of `by_depth` that holds 99.9% of the states. A depth-first search also follows a few very long
+/// paths, which would otherwise stretch the axis.
 fn visible_depths(report: &Report) -> &[u64] {
     let all: u64 = report.by_depth.iter().sum();
     let mut so_far = 0;
@@ -75,7 +76,7 @@ fn visible_depths(report: &Report) -> &[u64] {
     report.by_depth.get(..=enough.unwrap_or(0)).unwrap_or(&report.by_depth)
 }
 
-/// A small plot of the same, for a table cell.
+/// A tiny inline plot of the number of states by depth, for a table cell.
 #[allow(clippy::cast_precision_loss, reason = "places in a picture")]
 pub(super) fn sparkline(by_depth: &[u64]) -> String {
     let points = by_depth.len().clamp(1, POINTS);
