@@ -56,7 +56,8 @@ impl<K: Eq + Hash, V: Clone> Cache<K, V> {
         self.young.iter().chain(&self.old)
     }
 
-    // These three are not inlined, so that all callers with the same types of key and value share them.
+    // The next three methods are deliberately not inlined. Each caller of `get_or_insert_with` has its own
+    // closure type, and would otherwise get its own copy of the hash table code, which slows down builds.
     #[inline(never)]
     fn get_young(&self, key: &K) -> Option<V> {
         self.young.get(key).cloned()

@@ -340,7 +340,8 @@ pub(crate) struct CoverageCounter {
 }
 
 impl CoverageCounter {
-    /// The counters that `event` at a machine increments.
+    /// Looks up the coverage counters to increment for `event`: one for the machine's phase transition, and
+    /// one for each notice that the vocabulary counts as an outcome.
     pub(crate) fn counter_ids<S: Spec>(
         &mut self,
         spec: &S,

@@ -47,8 +47,9 @@ pub trait Check: Send + Sync {
         true
     }
 
-    /// The claims of the spec that [`run`](Self::run) does not judge: each `LeadsTo` in a safety world, and each `sometimes` in a
-    /// liveness world. `assert_holds` prints them, and so does the command line unless another world has judged them.
+    /// The properties of the spec that [`run`](Self::run) does not check: each `LeadsTo` in a safety world,
+    /// and each `sometimes` in a liveness world. `assert_holds` warns about them, and so does the command
+    /// line unless another world has checked them.
     fn skipped_claims(&self, level: Level) -> Vec<(&'static str, Kind)> {
         let _ = level;
         Vec::new()
@@ -60,8 +61,9 @@ pub trait Check: Send + Sync {
         false
     }
 
-    /// Explores the world until it is complete, a violation is found, or the run is stopped. Another world may meet a premise that
-    /// this one does not, so the report only records that. The command line and `assert_holds` judge it.
+    /// Explores the world until it is complete, a violation is found, or the run is stopped. An unmet premise
+    /// is recorded in the report but does not fail it, because another world may meet that premise. The
+    /// command line and `assert_holds` make that decision.
     fn run(&self, level: Level, options: &RunOptions, progress: &Progress) -> Report;
 
     /// The same check with stateright as its engine, which ignores [`Reductions::layers`]. `None` unless this is a

@@ -433,7 +433,8 @@ pub(crate) fn premises_met(rules: &dyn AnyRules) -> Vec<Option<bool>> {
     (0..rules.properties().count()).map(|place| rules.is_premise_met(place)).collect()
 }
 
-/// Reports each property, with whether its premise was `met`. `violated` is the violated property.
+/// Builds a `PropertyReport` for each property. `reached` and `met` say, by index, whether a `sometimes`
+/// property was reached and whether a premise was met. `violated` names the violated property, if any.
 fn property_reports(
     rules: &dyn AnyRules,
     reached: &[bool],
@@ -450,7 +451,8 @@ fn property_reports(
         premise_met: met.get(at).copied().flatten(),
     };
     let mut reports: Vec<_> = rules.properties().enumerate().map(report).collect();
-    // An observer may report a property that the spec does not list. It is violated all the same.
+    // `Spec::observe` can return a name that `Spec::properties` does not list. Add an entry for it, so that
+    // the report still shows the violation.
     if let Some(name) = violated.filter(|name| reports.iter().all(|report| report.name != *name)) {
         reports.push(failed(name, Kind::Always));
     }

@@ -176,7 +176,8 @@ pub(crate) fn assert_claims_hold<S: Spec>(rules: Rules<S>) {
     crate::assertion::assert_holds(&report, Some(&rules));
 }
 
-/// The same rules without symmetry and late losses, because fairness distinguishes nodes and losses.
+/// Turns off symmetry reduction and late losses (see `world/successors.rs`). Fairness applies to each node
+/// and each message separately, so we must not merge nodes or skip message losses.
 fn without_reductions<S: Spec>(rules: Rules<S>) -> Rules<S> {
     rules.without_symmetry().with_early_losses()
 }

@@ -123,7 +123,8 @@ impl<M> Hash for Network<M> {
 }
 
 impl<M: Ord> Network<M> {
-    /// Adds a message. It replaces an equal one, whose origin may differ.
+    /// Adds a message. If the same envelope is already in flight, the new one replaces it, because the
+    /// sender's origin may have changed.
     pub(crate) fn insert(&mut self, flying: Arc<InFlight<M>>) {
         match self.position(&flying) {
             Ok(at) => self.messages[at] = flying,
@@ -186,7 +187,7 @@ impl<M> Network<M> {
         self.messages.iter().map(|flying| &flying.envelope)
     }
 
-    /// The messages in flight, in the same order, with their fingerprints.
+    /// Like `iter`, but returns the `InFlight` wrappers with their cached fingerprints.
     pub(crate) fn messages(&self) -> &[Arc<InFlight<M>>] {
         &self.messages
     }

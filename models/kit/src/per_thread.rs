@@ -3,7 +3,8 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// More than the usual number of workers. Any further workers share slots.
+/// The number of slots, which is more than the usual number of worker threads. With more threads, some share
+/// a slot.
 const SLOTS: usize = 32;
 
 /// A value for each worker, each on its own cache lines.

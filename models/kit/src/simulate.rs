@@ -106,8 +106,9 @@ pub trait Simulated: Spec + Data {
     /// The time in which the protocol detects a failure. The intervals and durations of faults are proportional to it.
     fn detection_time(&self) -> Duration;
 
-    /// The faults that the protocol tolerates. By default, any number of nodes may be down or disconnected: for
-    /// protocols that lose only their liveness then, which is checked after the faults end.
+    /// The faults that the protocol tolerates. By default, any number of nodes may be down or disconnected.
+    /// That suits a protocol that loses only liveness in that case, because liveness is checked after the
+    /// faults end.
     fn fault_model(&self) -> FaultModel {
         FaultModel::intact_disks(self.nodes())
     }
@@ -134,8 +135,8 @@ pub trait Simulated: Spec + Data {
         &[]
     }
 
-    /// States that a campaign must reach, such as three features at once. Their names differ from those of the
-    /// properties. Parameters that rule a state out may omit it.
+    /// States that a campaign must reach, such as three features in use simultaneously. Their names must
+    /// differ from those of the properties. A spec whose parameters rule out a state may omit it.
     ///
     /// [`Report::reached`] counts the seeds that reached each. If at least 100 seeds of at least 5,000 events list a
     /// state and none reaches it, the campaign does not pass ([`Report::missed`]). A smaller one, such as the replay of one
@@ -171,8 +172,8 @@ pub trait Simulated: Spec + Data {
         rng: &mut Rng,
     ) -> Option<(NodeId, RequestOf<Self>)>;
 
-    /// `request`, or a similar one if `request` refers to something that does not exist in `world`. Traces shrink
-    /// further with it.
+    /// For shrinking: returns `request`, or a similar one if it refers to something that no longer exists in
+    /// `world` because earlier actions were removed. Implementing this lets traces shrink further.
     fn request_like(&self, world: &World<Self>, request: &RequestOf<Self>) -> RequestOf<Self> {
         let _ = world;
         request.clone()
@@ -220,8 +221,8 @@ pub trait Simulated: Spec + Data {
         Ok(())
     }
 
-    /// The range of a timer's delay, for timers that were set before the simulation started to record: at the
-    /// beginning, and when the faults end.
+    /// The range of a timer's delay. It is needed at the start of each phase, when the simulator schedules
+    /// timers that are already set and so does not know their delay.
     fn timer_delay(&self, timer: TimerOf<Self>) -> Delay;
 
     /// The next request after the faults have ended, and its node: it should show whether the protocol works again. No

@@ -242,7 +242,8 @@ fn has_ties(kinds: &[u8], summaries: &[u64]) -> bool {
     both().enumerate().any(|(at, one)| both().skip(at + 1).any(|other| one == other))
 }
 
-/// Calls `visit` with every order of the nodes that keeps `order` sorted by summary.
+/// Calls `visit` with every permutation of `order[from..]` that only swaps nodes with equal summaries, so
+/// that it stays sorted.
 fn for_each_order(
     order: &mut SmallVec<[u8; 8]>,
     summaries: &[(u8, u64)],

@@ -43,7 +43,8 @@ impl Usage {
 #[allow(clippy::cast_precision_loss, reason = "ticks of a hundredth of a second")]
 fn cpu_seconds() -> Option<f64> {
     let stat = fs::read_to_string("/proc/self/stat").ok()?;
-    // The name of the process, in parentheses, may hold spaces; user and system time are fields 14 and 15.
+    // Split after the last `)`, because the process name in parentheses may contain spaces. User and system
+    // time are fields 14 and 15 of the line.
     let (_, fields) = stat.rsplit_once(')')?;
     let mut fields = fields.split_whitespace().skip(11);
     let user: u64 = fields.next()?.parse().ok()?;

@@ -57,7 +57,7 @@ const fn kind<M, T, R>(action: &Action<M, T, R>) -> Kind {
         Action::Fire(..) => Kind::Fire,
         Action::Drop(_) => Kind::Drop,
         Action::Duplicate(..) => Kind::Duplicate,
-        // A wrong start includes a crash.
+        // Count a wrong start as a crash, because it begins with one.
         Action::Crash(..) | Action::WrongStart(..) => Kind::Crash,
         Action::Tick(..) => Kind::Tick,
     }
@@ -223,7 +223,8 @@ pub(crate) fn walk_with_late_faults<S: Spec>(
     walk
 }
 
-/// Removes and decreases choices as long as the property is still violated.
+/// Shrinks a walk by removing its `choices` (the numbers that pick actions) or making them smaller, as long
+/// as `property` is still violated.
 ///
 /// A choice can pick another action once earlier choices are removed. So this method finds reductions that are
 /// impossible by removing actions from a trace. For example, it can remove a whole election: all later actions

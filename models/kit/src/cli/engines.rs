@@ -67,8 +67,8 @@ pub(super) struct CrossCheck {
 }
 
 impl CrossCheck {
-    /// Compares the engines in the world of `report`, if `args` ask for that. A disagreement becomes the violation of
-    /// `report`.
+    /// If `args` ask for a cross-check, explores the world of `report` again with both engines and compares
+    /// the results. A disagreement is recorded in `report` as a violation of `ENGINES_AGREE`.
     pub(super) fn run(
         check: &dyn Check,
         args: &CheckArgs,

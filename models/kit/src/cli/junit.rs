@@ -14,7 +14,7 @@ use super::json::write_file;
 use super::summary::{self, by_protocol};
 use super::verdict::{PropertyStatus, Verdict};
 
-/// The width of traces inside a failure.
+/// The column at which we wrap the trace in a failed test case.
 const WIDTH: u16 = 100;
 
 /// Writes `reports` to `file`.

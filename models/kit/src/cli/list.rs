@@ -31,7 +31,7 @@ pub(super) fn list(registry: &Registry, args: &ListArgs, screen: &mut Screen<'_>
     Ok(HOLDS)
 }
 
-/// The worlds of a protocol.
+/// The table of a protocol's worlds, with their bounds.
 fn worlds(protocol: &Protocol, args: &ListArgs, width: u16) -> String {
     let row = |check: &dyn Check| Row {
         cells: vec![check.name().to_owned(), runs(check).to_owned(), check.varies().to_owned()],
@@ -41,7 +41,7 @@ fn worlds(protocol: &Protocol, args: &ListArgs, width: u16) -> String {
     table(width, &[Column::Text("world"), Column::Text("runs from"), Column::Text("what varies")], &rows)
 }
 
-/// The lowest bounds at which a world runs by default.
+/// The "runs from" cell: the lowest `--bounds` level at which a world runs without being named.
 fn runs(check: &dyn Check) -> &'static str {
     match check.min_level() {
         Level::Quick if check.is_cross_checked() => "quick, both engines",
@@ -51,7 +51,7 @@ fn runs(check: &dyn Check) -> &'static str {
     }
 }
 
-/// The mutants of a protocol.
+/// The table of a protocol's mutants, with the property that each must violate.
 fn mutants_of(mutants: &[&Mutant], width: u16) -> String {
     let row = |mutant: &&Mutant| Row {
         cells: vec![mutant.spec.name.clone(), mutant.spec.claim()],

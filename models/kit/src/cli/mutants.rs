@@ -388,12 +388,13 @@ impl MutationRun<'_> {
         self.args.explorers.includes_simulator() && protocol.simulation.is_some()
     }
 
-    /// Builds the copy as it is, for all protocols or `only` for one.
+    /// Builds the workspace copy in its current state, with all selected protocols or `only` one of them.
     fn build(&self, only: Option<&str>) -> Result<Binary, String> {
         Ok(Binary { path: self.copy.build(only).map_err(|error| error.output)?, mutant: None })
     }
 
-    /// The grades of `chosen`, in their order. `known` has the properties of each protocol.
+    /// Runs and grades each of the `chosen` mutants, and returns the grades in the same order. `known` has
+    /// the property names that the baseline run found for each protocol.
     fn grade_all(
         &self,
         chosen: &[Mutant],
@@ -454,7 +455,8 @@ impl MutationRun<'_> {
     }
 }
 
-/// The worlds in which these mutants run: those named in their files, or all.
+/// The worlds that the baseline must check for these mutants: those that their files name. Returns an empty
+/// list, which means all worlds, if some mutant names none.
 fn worlds(mutants: &[&Mutant], protocol: &Protocol) -> Vec<String> {
     let mut worlds: Vec<String> = Vec::new();
     if mutants.iter().all(|mutant| !mutant.spec.world.is_empty()) {

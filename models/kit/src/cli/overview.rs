@@ -342,7 +342,7 @@ fn failures(report: &Report) -> Vec<String> {
     }
 }
 
-/// `25`, or `3 of 25` if not all were explored.
+/// The "worlds" cell: `25` if all 25 worlds were explored, otherwise for example `3 of 25`.
 fn explored(explored: usize, all: usize) -> String {
     if explored == all { all.to_string() } else { format!("{explored} of {all}") }
 }

@@ -68,7 +68,7 @@ impl<'a> Screen<'a> {
         }
     }
 
-    /// Writes a line of progress to `err`, if no live line shows it.
+    /// Writes a progress message to `err`, unless the terminal already shows a live progress line.
     pub(super) fn print_progress(&mut self, line: impl Display) {
         if !self.live {
             self.print_error(line);

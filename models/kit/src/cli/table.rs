@@ -75,7 +75,7 @@ pub(super) fn wrapped(text: &str, width: usize, indent: usize) -> String {
     lines
 }
 
-/// `1234567` as `1,234,567`.
+/// Formats a number with thousands separators: `1234567` becomes `1,234,567`.
 pub(super) fn count(number: u64) -> String {
     let digits = number.to_string();
     let mut grouped = String::with_capacity(digits.len() + digits.len() / 3);
@@ -88,7 +88,7 @@ pub(super) fn count(number: u64) -> String {
     grouped
 }
 
-/// `1 state`, `2 states`.
+/// Formats a number with a noun in the singular or plural: `1 state`, `2 states`.
 pub(super) fn count_noun(number: usize, noun: &str) -> String {
     let plural = match (number, noun.strip_suffix('y')) {
         (1, _) => noun.to_owned(),

@@ -81,7 +81,7 @@ impl<'a> ViolationWriter<'a> {
         self.is_drawn
     }
 
-    /// The first error, if there was one.
+    /// Returns the first error that occurred while writing files, if any.
     pub(super) fn finish(self) -> Result<(), String> {
         self.failed.map_or(Ok(()), Err)
     }

@@ -12,7 +12,7 @@ use super::{Bounds, Screen, UNDECIDED, interrupt};
 
 /// The interval between two updates of the live line and checks of time and memory.
 const POLL: Duration = Duration::from_millis(100);
-/// The stack size of the thread that runs a check: a search may recurse.
+/// The stack size of the thread that runs a check. It is large because a search may recurse deeply.
 const STACK_BYTES: usize = 256 << 20;
 /// After a check has been told to stop, how long it may go without generating a state before we consider it
 /// hung.

@@ -66,7 +66,8 @@ pub fn exhaustive<R: Replicated>(subject: &R, bounds: Bounds) -> Result<Explored
     deepen(subject, bounds, &Progress::default())
 }
 
-/// As [`exhaustive`], by iterative deepening. Each history counts as a state in `progress`.
+/// Like [`exhaustive`], but counts each history as a state in `progress`. It raises the length limit one
+/// change at a time (iterative deepening), so the first violation is a shortest one.
 pub(super) fn deepen<R: Replicated>(
     subject: &R,
     bounds: Bounds,
@@ -128,7 +129,7 @@ pub fn random<R: Replicated>(
     unless_vacuous(explored)
 }
 
-/// The most changes and replicas in a history from bytes.
+/// The maximum numbers of replicas and changes in a history that `from_bytes` decodes.
 const FROM_BYTES: Bounds = Bounds { replicas: 4, changes: 7 };
 
 /// Explores the history that these bytes describe: for each change the replica, what it has, and the operation.

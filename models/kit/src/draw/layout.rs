@@ -78,7 +78,7 @@ pub struct Text {
 }
 
 impl Text {
-    /// Lines that begin (or end, `is_right_aligned`) at `x`, the first at `y`.
+    /// Places `lines` with their top at `y`. They start at `x`, or end there if `is_right_aligned`.
     fn at(x: i32, y: i32, lines: Vec<String>, is_right_aligned: bool) -> Self {
         let w = widest(&lines);
         let x = if is_right_aligned { x - w } else { x };

@@ -72,7 +72,8 @@ fn escaped(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
         match c {
-            // These end a statement, begin a comment or an entity, or are read as markup.
+            // In Mermaid, these characters end a statement, begin a comment or an entity, or are read as
+            // markup. Write them as numeric entities.
             '#' | ';' | '%' | '<' | '>' | '&' | '{' | '}' | '"' | '\\' | '`' | '$' => {
                 let _ = write!(out, "#{};", u32::from(c));
             }

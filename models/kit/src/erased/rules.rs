@@ -17,7 +17,7 @@ use crate::world::{
 /// are identified by their index.
 pub(crate) trait AnyRules: Send + Sync + 'static {
     fn limits(&self) -> &Limits;
-    /// The limits, with the protocol's own bounds.
+    /// The limits, together with the protocol's own bounds, for reports.
     fn bounds(&self) -> Bounds;
     fn uses_layers(&self) -> bool;
     fn coverage(&self) -> Coverage;

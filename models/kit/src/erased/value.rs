@@ -22,11 +22,11 @@ pub(crate) type AnyEnvelope = Envelope<AnyValue>;
 /// A trace of any protocol.
 pub(crate) type AnyTrace = Trace<AnyAction>;
 
-/// A message, a timer or a request.
+/// A type-erased message, timer or request.
 #[derive(Clone)]
 pub(crate) struct AnyValue(Arc<dyn Content>);
 
-/// The content of an [`AnyValue`].
+/// The trait object inside an [`AnyValue`].
 pub(crate) trait Content: Any + fmt::Debug + Send + Sync {
     fn equals(&self, other: &AnyValue) -> bool;
     /// Whether both are the same variant of an enum. Always true for other types.

@@ -12,7 +12,7 @@ use crate::node::{Node, PendingInput};
 use crate::spec::{Spec, TimerOf};
 use crate::world::{Spent, World};
 
-/// A world of any protocol.
+/// A type-erased `World`.
 pub(crate) struct AnyWorld(Box<dyn AnyState>);
 
 /// The trait object inside an [`AnyWorld`]. Undocumented methods forward to the [`World`] method of the same
@@ -32,13 +32,13 @@ pub(crate) trait AnyState: Any + fmt::Debug + Send + Sync {
     fn is_in_flight(&self, envelope: &AnyEnvelope) -> bool;
 }
 
-/// A node of any protocol.
+/// A type-erased `Node`.
 pub(crate) trait AnyNode {
     /// See [`Node::true_time`].
     fn true_time(&self) -> Time;
     /// See [`Node::started_at`].
     fn started_at(&self) -> Time;
-    /// Whether effects wait in its ledger.
+    /// Whether the node's ledger holds records that are not durable yet, or outputs that wait for them.
     fn has_pending(&self) -> bool;
     /// The number of pending changes in the ledger. A crash lets some prefix of them take effect.
     fn pending_changes(&self) -> usize;
@@ -49,7 +49,7 @@ pub(crate) trait AnyNode {
     /// The timers that are set.
     fn timers(&self) -> Vec<AnyValue>;
     fn is_set(&self, timer: &AnyValue) -> bool;
-    /// Whether its inbox has an input.
+    /// Whether the node's inbox holds an input from its own driver, such as a loopback message.
     fn has_input(&self) -> bool;
     /// Whether the next input in its inbox is a read from its disk.
     fn is_reading(&self) -> bool;

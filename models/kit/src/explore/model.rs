@@ -18,7 +18,8 @@ use crate::skipped;
 use crate::spec::Spec;
 use crate::world::{Rules, Withheld};
 
-/// The property that stands for all safety properties that stateright does not know by name.
+/// The name of a catch-all stateright property. It fails if any safety property is violated that is not
+/// registered with stateright under its own name.
 pub(super) const SAFE: &str = "safe";
 
 /// A world of any protocol. Worlds with equal fingerprints count as equal.

@@ -26,7 +26,7 @@ use crate::world::{SEARCH_LIMITS, Withheld};
 /// number and the iteration order of a `HashMap`.
 pub(super) const REPEATABLE: &str = "steps and properties are deterministic";
 
-/// How many states are expanded again, in breadth-first order.
+/// How many states the determinism check explores, in breadth-first order.
 const STATES_MAX: usize = 1024;
 /// Limits the number of initial states, so that they don't use up `STATES_MAX` before any step is tested.
 const INITIAL_STATES_MAX: usize = STATES_MAX / 4;
@@ -61,7 +61,8 @@ enum Interruption {
     Stopped,
 }
 
-/// Expands the first states on several replicas, and evaluates the properties in each.
+/// Runs the determinism check: explores the first states on several independent copies of `rules`, and
+/// compares their successors and the results of their properties.
 pub(super) fn repeat_first_steps(
     rules: &dyn AnyRules,
     header: &Header,

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::basics::Kind;
 use crate::erased::{AnyRules, AnyWorld};
 
-/// The index of each `sometimes` property among all properties of some rules, and whether it has held.
+/// Tracks which `sometimes` properties have held in some state. Each entry has the property's index in
+/// `Rules::properties`, and a flag that any worker thread can set.
 pub(super) struct ReachedProperties(Vec<(usize, AtomicBool)>);
 
 impl ReachedProperties {

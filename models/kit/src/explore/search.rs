@@ -184,7 +184,8 @@ impl<'a> Search<'a> {
         (!known).then(|| PendingWorld { path: way(), world, fingerprint, depth })
     }
 
-    /// The layer of a world: the number of faults spent.
+    /// The layer in which a world is expanded: the total number of faults spent, or 0 if layers are not in
+    /// use.
     fn layer(&self, world: &AnyWorld) -> usize {
         let Spent { duplicates, crashes, ticks, wrong_starts, requests: _ } = world.spent();
         let spent = duplicates + crashes + ticks + wrong_starts;

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 
 use crate::world::{Limits, Spent};
 
-/// The number of locks. There are enough that workers rarely need the same one.
+/// The number of separately locked shards of the visited set. It is high enough that workers rarely contend.
 const SHARDS: usize = 256;
 /// The maximum number of combinations of fault counters. An entry is a `u32` with one bit for each.
 const COMBINATIONS_MAX: u64 = 32;
@@ -102,7 +102,8 @@ pub(super) enum Visit {
 }
 
 impl Visited {
-    /// An empty set. Without `combinations`, fingerprints must include the spent budgets.
+    /// An empty set. If `combinations` is `None`, the set does not track fault counters, so the caller must
+    /// include them in the fingerprints.
     pub(super) fn new(combinations: Option<BudgetCombinations>) -> Self {
         Self { shards: (0..SHARDS).map(|_| Mutex::default()).collect(), combinations }
     }

@@ -35,7 +35,8 @@ pub fn image(bytes: &[u8]) -> Outcome {
         applied += 1;
     }
     if let Some(mut read) = decode_mutated::<Disk>(bytes)? {
-        // A decoded image may have any content, but reading it must not panic.
+        // A decoded image may contain anything. We only check that it is self-consistent, and that extreme
+        // records don't make it panic.
         for log in (0..IDS).map(LogId) {
             let entries = read.log(log).count() as u64;
             if read.last_index(log).is_some() && entries == 0 {

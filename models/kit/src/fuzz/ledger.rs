@@ -16,7 +16,7 @@ use super::{Outcome, decode, decode_mutated};
 use reference::{ReferenceLedger, ReferenceTimers};
 
 const ME: NodeId = NodeId(1);
-/// The most effects of one step.
+/// The maximum number of effects in one generated step.
 const EFFECTS_MAX: usize = 6;
 /// The number of timers.
 const TIMERS: u8 = 6;
@@ -79,7 +79,8 @@ pub fn ledger_state(bytes: &[u8]) -> Outcome {
     while read.expire(Time(u64::MAX)).is_some() {}
     let records = read.pending().filter(|held| matches!(held, PendingEffect::Record(_))).count();
     let outputs = read.pending().count() - records;
-    // Decoding forgets which batch was being written, so a new batch must cover all pending records.
+    // No batch can begin if nothing is pending, or if the ledger was encoded in the middle of a write, which
+    // then never completes. Otherwise one batch must cover all pending records, and release all outputs.
     let Some(batch) = read.begin_batch(usize::MAX) else { return Ok(left + 1) };
     if batch.records() != records || read.batch().count() != records {
         return Err(format!("a batch of {} of {records} records", batch.records()));

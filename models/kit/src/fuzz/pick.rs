@@ -4,9 +4,9 @@
 use arbitrary::{Arbitrary, Result as Drawn, Unstructured};
 use quorate::id::RequestId;
 
-/// The largest of the small limits and payloads.
+/// The largest value that `limits` picks, and the longest `payload`.
 const SMALL_MAX: usize = 6;
-/// The highest request id; a few ids are enough for collisions.
+/// The highest request id that `request` picks. It is small so that different requests often share an id.
 const REQUESTS: u64 = 3;
 
 /// Usually `at`; sometimes a neighbour of it, an end of the range, or an arbitrary number.

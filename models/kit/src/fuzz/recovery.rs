@@ -66,7 +66,8 @@ where
     Ok((subject, disk, applied))
 }
 
-/// Maps a change to cells and entries that are likely to exist.
+/// Reduces the cell id, log id and index of a random record to small values, so that it is likely to hit data
+/// that exists.
 fn clamp_ids<V, E>(change: &mut Record<V, E>) {
     match change {
         Record::Put { cell, .. } | Record::Remove { cell } => cell.0 %= CELLS,

@@ -14,7 +14,7 @@ use super::start::run_target;
 use super::steps::DiskOrigin;
 use super::subject::{MachineOf, Subject, draw_input, recover};
 
-/// The most inputs that the machine gets before it is encoded.
+/// The maximum number of inputs with which `arbitrary_machine` brings a machine into a random state.
 const STEPS_MAX: u64 = 32;
 
 /// Decodes a machine after a few edits of its encoding, and runs it.

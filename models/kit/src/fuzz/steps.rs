@@ -120,7 +120,7 @@ impl DiskOrigin {
     }
 }
 
-/// A machine with its driver.
+/// A fuzzed machine with a simulated driver: a ledger, a disk and an inbox.
 pub(super) struct Harness<'s, S: Subject> {
     subject: &'s S,
     machine: S::Machine,

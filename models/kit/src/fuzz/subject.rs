@@ -76,7 +76,8 @@ pub trait Subject: Sized {
         None
     }
 
-    /// Whether this timer ends requests that wait for peers. If it is set, it expires before the answers are counted.
+    /// Whether `timer` is the timeout that fails requests which are waiting for peers. At the end of a run,
+    /// the harness fires such timers before it checks that every request was answered.
     fn is_request_timeout(&self, timer: <Self::Machine as Machine>::Timer) -> bool {
         let _ = timer;
         false
@@ -88,7 +89,8 @@ pub trait Subject: Sized {
         None
     }
 
-    /// The application has applied everything up to `applied`. Returns the new value after `notice`.
+    /// Returns the application's applied index after it receives `notice`, given that it was `applied`
+    /// before.
     ///
     /// # Errors
     /// The violated property: the application was notified twice or out of order.

@@ -53,7 +53,8 @@ pub(super) struct Accesses {
     pub(super) sessions: Vec<Vec<usize>>,
 }
 
-/// The accesses of `history`.
+/// Extracts the reads and writes of `history`. Fails if it has any other operation, or writes a value twice
+/// to one key.
 pub(super) fn accesses<S: Sequential>(
     spec: &S,
     history: &HistoryOf<S>,

@@ -171,7 +171,8 @@ impl<'a> HappensBefore<'a> {
         (0..self.clients).filter_map(last).chain(uncertain.filter(move |write| self.is_before(*write, at)))
     }
 
-    /// A pattern that violates causality, if there is one.
+    /// Looks for one of the patterns of Bouajjani et al. that violate `causality`, such as a read of a value
+    /// that was already overwritten.
     fn find_violation(&self, causality: Causality) -> Option<Pattern> {
         let reads = || {
             self.found.all.iter().enumerate().filter_map(|(at, access)| match access.role {

@@ -39,7 +39,7 @@ pub fn convergent<S: Sequential>(
     undecided.map_or(Verdict::Holds, Verdict::Undecided)
 }
 
-/// Checks one object.
+/// Checks convergence for the calls on one object. Reads that were called after `quiet` are its final reads.
 fn converges<S: Sequential>(spec: &S, key: Key, tasks: &[TaskOf<'_, S>], quiet: u64, budget: u64) -> Verdict {
     let is_final = |task: &TaskOf<'_, S>| {
         task.returned.is_some() && task.called > quiet && spec.is_read(task.operation, None)

@@ -98,7 +98,8 @@ pub(super) enum Cause {
     Stuck(u32),
 }
 
-/// Decides whether `tasks` can be ordered, by the fastest applicable check.
+/// Decides whether `tasks` are linearizable. Uses the fast check of `zones.rs` if it applies, and the general
+/// search otherwise.
 pub(super) fn decide<S: Sequential>(spec: &S, tasks: &[TaskOf<'_, S>], budget: &mut u64) -> Decision {
     match clusters(spec, tasks) {
         Clusters::Order => return Decision::Explained,

@@ -107,8 +107,9 @@ pub trait SearchHints<'a, S: Sequential + ?Sized> {
         true
     }
 
-    /// An operation that can replace this one, if it is not known to have taken effect, in every order without changing
-    /// any known outcome. Such operations are counted together. `None` if only equal operations can.
+    /// A canonical stand-in for `operation`, used when it is not known to have taken effect. Swapping the two
+    /// must not change any known outcome, in any order. The search then treats all operations with the same
+    /// stand-in as interchangeable. `None` if `operation` is interchangeable only with equal operations.
     fn representative(&self, operation: &'a S::Operation) -> Option<&'a S::Operation> {
         let _ = operation;
         None

@@ -380,7 +380,7 @@ impl<S: Sequential> Search<'_, '_, S> {
     }
 }
 
-/// Whether `less` uses no kind more often than `more`.
+/// Whether `less` uses at most as many operations of unknown outcome as `more`, of every kind.
 fn is_within(less: &Used, more: &Used) -> bool {
     less.iter().all(|(kind, count)| count_of(more, *kind) >= *count)
 }

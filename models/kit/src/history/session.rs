@@ -177,7 +177,8 @@ impl<'a> VersionOrder<'a> {
         Err((self.guarantee.violation_text(), because.copied().chain(nodes).collect()))
     }
 
-    /// Adds the edges for the calls of one client: what each of its reads must not be older than.
+    /// Goes through one client's accesses, and adds an edge for each value that the guarantee requires one of
+    /// its reads to be at least as new as.
     fn check_session(&mut self, session: &[usize]) -> Result<(), GuaranteeViolation> {
         let mut own_writes: Map<usize, usize> = Map::default();
         let mut own_reads: Map<usize, (usize, usize)> = Map::default();

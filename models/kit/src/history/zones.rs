@@ -16,7 +16,7 @@ use super::object::{Access, Sequential};
 use super::search::TaskOf;
 use crate::hash::Map;
 
-/// The result of the check.
+/// The result of `clusters`, the linearizability check that needs no search.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Clusters {
     /// There is an order.

@@ -38,7 +38,8 @@ impl Edge {
     }
 }
 
-/// A class of actions that fairness treats as one: one message, one timer of one node, or the disk of one node.
+/// A fairness class: the actions that count as one for fairness, such as all deliveries of one message, one
+/// timer of one node, or all flushes of one node.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Class {
     pub(super) strong: bool,

@@ -104,7 +104,7 @@ fn cycle(graph: &Graph, component: &Subgraph<'_>, entry: u32) -> Vec<u32> {
     }
     let at = cycle.last().copied().unwrap_or(entry);
     if component.states().len() > 1 || component.within(entry).next().is_some() {
-        // Return to the entry, by at least one step.
+        // Close the cycle by returning to `entry`. If the path has not moved yet, take at least one edge.
         if at != entry || cycle.len() == 1 {
             cycle.extend(route(component, at, |state, edge| state == entry && edge.is_some()));
         }

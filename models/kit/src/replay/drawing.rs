@@ -100,7 +100,8 @@ impl<'a> DrawingBuilder<'a> {
             Action::Duplicate(envelope, _) => return self.message(envelope, Delivery::Duplicated),
             Action::Drop(envelope) => return self.message(envelope, Delivery::Lost),
             Action::Fire(node, timer, _) => {
-                // The label omits the choices of the step.
+                // Describe the action with an empty script, so that the label leaves out the results of
+                // `cx.choose`.
                 let plain = Action::Fire(*node, timer.clone(), Script::new());
                 (*node, LocalKind::Timer, vec![self.action_text(world, &plain)])
             }

@@ -165,7 +165,8 @@ impl dyn AnyRules {
         is_violated(None) && (0..trace.actions.len()).all(|at| !is_violated(Some(at)))
     }
 
-    /// The indices of the actions that the violation needs; all of them if the property is not violated.
+    /// Runs delta debugging on `trace`, and returns the indices of the actions that the violation needs.
+    /// Returns all indices if `trace` does not violate the property.
     fn needed_actions(&self, trace: &AnyTrace, name: &str) -> Vec<usize> {
         let mut budget = TRIED_ACTIONS_MAX;
         let requests = self.requests_of(trace);

@@ -21,7 +21,7 @@ use crate::world::Action;
 pub struct TraceHash(u128);
 
 impl TraceHash {
-    /// The hash of one seed with the trace hash `trace`.
+    /// Combines the hash of a run's events, `trace`, with its `seed`.
     fn of(seed: u64, trace: u128) -> Self {
         let mut hasher = SipHasher13::new();
         hasher.write(&seed.to_le_bytes());

@@ -256,7 +256,7 @@ impl Faults {
         }
     }
 
-    /// The conditions after all faults have ended.
+    /// The settings for the healing phase: no faults, and short, steady latencies.
     pub(super) fn none(nodes: usize, pace: u64) -> Self {
         let soon = Latency::steady(1..=(pace / 50).max(1));
         Self {

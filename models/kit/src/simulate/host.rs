@@ -71,7 +71,8 @@ impl<T: PartialEq> Host<T> {
         }
     }
 
-    /// Whether messages that arrive now are lost.
+    /// Whether the node is down at `now`, as opposed to running or paused. Messages that reach it are then
+    /// lost.
     pub(super) const fn is_down(&self, now: u64) -> bool {
         matches!(self.state, State::Down(until) if now < until)
     }

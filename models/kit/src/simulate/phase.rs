@@ -62,7 +62,8 @@ pub(super) enum PhaseKind {
     },
 }
 
-/// A world under faults, with its scheduled events.
+/// One phase of a run, with or without faults: the world, its hosts and links, and the queue of scheduled
+/// events.
 pub(super) struct Phase<'a> {
     rules: &'a dyn AnySimulated,
     faults: &'a Faults,

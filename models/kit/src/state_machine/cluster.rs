@@ -38,6 +38,8 @@ pub(super) enum Timer {
 
 pub(super) type Effects = Vec<EffectOf<Node>>;
 
+/// A call from the client node to replica `to`. It is safe to send immediately, because the client node has
+/// no durable state that it would have to fsync first.
 fn send(to: NodeId, call: u64, stage: Stage) -> EffectOf<Node> {
     Effect::Send { to, message: Message::Call(call, stage), release: Release::Immediate }
 }

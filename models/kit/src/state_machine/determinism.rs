@@ -29,7 +29,8 @@ pub(super) const FOLLOWED_DEADLINES: u64 = 3;
 /// certainly changed.
 const CLOCK_STEP: Duration = Duration::from_millis(1001);
 
-/// An input of a state machine that every replica receives.
+/// One call into the state machine, with the state that it applies to. Every replica makes the same calls, so
+/// they must be deterministic.
 #[derive(Clone, Hash)]
 pub(super) enum Transition {
     Apply { state: Erased, index: Index, command: Erased },

@@ -176,7 +176,8 @@ impl<S: Spec> Rules<S> {
         }
     }
 
-    /// Adds no action if the world has no budget for wrong starts.
+    /// Adds an action for each operator mistake with which node `id` can be restarted. Adds none, and counts
+    /// none as withheld, if the world has no budget for wrong starts.
     fn add_wrong_start_actions(
         &self,
         world: &World<S>,

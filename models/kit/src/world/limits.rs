@@ -83,7 +83,7 @@ impl Limits {
         true
     }
 
-    /// The largest number of starts by mistake.
+    /// The budget for wrong starts. Unlike for other limits, `None` means 0.
     pub(crate) fn wrong_starts_max(&self) -> u64 {
         self.wrong_starts.unwrap_or(0)
     }
@@ -99,7 +99,8 @@ impl Limits {
             ("ticks", self.ticks),
             ("drift", self.drift),
         ]);
-        // Include this limit only if it is set: reports would show a missing limit as "any".
+        // Include `wrong_starts` only if it is set. Reports show `None` as "any", but for this limit it means
+        // none.
         bounds.extend(self.wrong_starts.map(|most| ("wrong_starts", Some(most))));
         bounds
     }

@@ -13,7 +13,7 @@ use crate::node::{ImageOf, Node};
 use crate::panics::catch_panic;
 use crate::spec::Spec;
 
-/// The largest number of changes that an older copy of a disk can lack.
+/// The largest `n` for which we offer `Mistake::OlderDisk(n)`, a disk that lacks its last `n` changes.
 const OLDER_MAX: u64 = 16;
 
 /// An operator's mistake at the start of a node.

@@ -25,7 +25,8 @@ use crate::node::{Frozen, Node};
 use crate::reservation::announce_once;
 use crate::spec::{InitialState, Spec, Waiver};
 
-/// The largest number of actions in a prologue.
+/// The maximum number of actions in a prologue, the scripted actions that run before the search begins
+/// (`Environment::prologue`).
 const PROLOGUE_ACTIONS: usize = 256;
 /// The maximum number of rounds in which `settled` flushes records and delivers loopbacks.
 const SETTLING_ROUNDS: usize = 64;

@@ -162,7 +162,7 @@ struct Phase<S: Spec> {
 }
 
 impl<S: Spec> Transition<S> {
-    /// The node after the transition; `None` if it did not change.
+    /// The node after the transition. `None` if no phase completed, for example because the step panicked.
     pub(super) fn after(&self) -> Option<&Arc<Frozen<S>>> {
         self.step.phases.last().map(|stage| &stage.after)
     }
@@ -468,7 +468,7 @@ impl<S: Spec> StepRunner<'_, S> {
         let mut broken = None;
         let mut choice_ranges = Vec::new();
         let Some(stepped) = catch_panic(|| node.step(spec, input, script, &mut choice_ranges)) else {
-            // After a panic the state is undefined, so the node stays as it was.
+            // The panic may have left `node` half updated, so discard it and keep the previous state.
             self.note_panic();
             return Ok(());
         };
@@ -518,7 +518,7 @@ impl<S: Spec> StepRunner<'_, S> {
                     self.perform_output(&mut left, &output);
                     outputs.push(output);
                 }
-                // Inputs for the node itself are lost in the crash.
+                // Loopbacks and disk reads would only go to the node's own inbox, which the crash wipes.
                 PendingEffect::Output(Output::Loopback(_) | Output::Load { .. }) => {}
             }
         }
@@ -563,7 +563,7 @@ impl<S: Spec> StepRunner<'_, S> {
         self.end_phase(node, outputs, durable, broken);
     }
 
-    /// Ends a phase: records the node and the effects of the phase.
+    /// Finishes one `Phase`: records the node's new state, and the outputs and durable records of that phase.
     fn end_phase(&mut self, node: Node<S>, outputs: Outputs<S>, durable: Records<S>, breach: Option<Breach>) {
         let after = Arc::new(Frozen::new(node));
         self.node = match &mut self.interner {

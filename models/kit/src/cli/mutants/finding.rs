@@ -23,7 +23,8 @@ pub(crate) enum Verdict {
 pub(crate) struct Finding {
     /// Whether the explorer found the mutant.
     pub(crate) verdict: Verdict,
-    /// What explored: `dfs`, `bfs`, `lasso` or `simulator`; `search` if the search cannot name a single one.
+    /// The engine that found a violation: `dfs`, `stateright`, `lasso`, `histories` or `simulator`. It is
+    /// `search` if the exhaustive checks found none.
     pub(crate) explorer: String,
     /// The violated property, expected or not.
     pub(crate) property: Option<String>,

@@ -53,7 +53,7 @@ pub(crate) enum Outcome {
     BuildFailed,
 }
 
-/// All outcomes, the best first.
+/// All outcomes, in the order in which summaries list them.
 pub(crate) const OUTCOMES: [Outcome; 8] = [
     Outcome::Killed,
     Outcome::Survived,
@@ -100,7 +100,8 @@ pub(crate) struct Grade {
     pub(crate) outcome: Outcome,
     /// Whether the outcome and all findings match the claims in the mutant's file.
     pub(crate) passed: bool,
-    /// The explorers that violated an expected property: `dfs`, `bfs`, `lasso`, `simulator`.
+    /// The explorers that violated an expected property: `dfs`, `stateright`, `lasso`, `histories` or
+    /// `simulator`.
     pub(crate) found_by: Vec<String>,
     /// Whether an explorer executed the marked line; null if no line is marked or nothing was run.
     pub(crate) reached: Option<bool>,

@@ -157,7 +157,8 @@ impl WorkspaceCopy {
         Sources { root: &self.tree, appendix: MARK }
     }
 
-    /// The files as `edits` would leave them, or why the edits no longer match the sources.
+    /// Computes the file contents after `edits`, without writing them. Fails if an edit no longer matches the
+    /// sources.
     pub(crate) fn changes(&self, edits: &[Edit]) -> Result<Vec<Change>, String> {
         let mut changes = Vec::new();
         for edit in edits {
@@ -348,7 +349,8 @@ mod tests {
         let (root, copy) = fixture();
         let another = || WorkspaceCopy::new(root.path(), &MutantConfig::default(), Vec::new());
         assert!(another().is_err());
-        // Simulates a process that another thread is starting.
+        // A second descriptor for the lock file, like the one that a child process inherits while another
+        // thread spawns it.
         let _inherited = copy.lock.try_clone().expect("a copy");
         drop(copy);
         assert!(another().is_ok());

@@ -9,10 +9,10 @@ use super::super::verdict::Verdict;
 use super::json_reports::{list, text, texts};
 use super::{Results, page};
 
-/// The most steps of a trace that are shown.
+/// The maximum number of steps of a trace that the summary shows.
 const STEPS: usize = 40;
 
-/// The summary.
+/// Renders the whole Markdown summary.
 pub(super) fn markdown(results: &Results<'_>) -> String {
     let reports = results.reports;
     let mut out = String::new();

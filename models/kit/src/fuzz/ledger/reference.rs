@@ -14,7 +14,7 @@ use super::{Numbered, Out};
 /// A record or an output that waits for records.
 type Item = PendingEffect<u32, u32, u32, u32>;
 
-/// Everything that was emitted since the last restart, and its progress.
+/// The reference ledger: everything that was ever emitted, and how much of it is durable or released.
 #[derive(Debug, Default)]
 pub(super) struct ReferenceLedger {
     /// All records and held outputs in the order of emission. The flag says whether an output has been
