@@ -160,9 +160,9 @@ impl<M: Explorable> MachineActor<M> {
 
     /// The actions that are possible in `state`.
     ///
-    /// We offer them to stateright as timers. Stateright's hash of a state does not always distinguish which
-    /// actor a timer belongs to, so it could merge different states. That is harmless as long as the timers
-    /// are determined by the `ActorState`.
+    /// We offer them to stateright as timers. Stateright hashes the actors' timer sets back to back, without
+    /// their lengths, so two states that differ only in which actor has a timer can be merged. The result
+    /// must therefore depend only on `state`, which is part of the hash too.
     fn actions(&self, state: &ActorState<M>) -> Vec<LocalAction<M::Timer>> {
         let timers = state.ledger.timers().iter().map(|(timer, _)| timer);
         let mut actions: Vec<_> =

@@ -59,7 +59,7 @@ pub struct Reductions {
     /// After a step that sent nothing, the node's records become durable (or it crashes) before any other
     /// node acts ([`ReductionClaims::flushes_atomically`](crate::spec::ReductionClaims::flushes_atomically)).
     pub atomic_flushes: bool,
-    /// Worlds are visited in the order of faults spent, and skipped if they were visited with less spent
+    /// Worlds are visited in the order of faults spent, and skipped if already visited with fewer faults
     /// ([`ReductionClaims::faults_are_invisible`](crate::spec::ReductionClaims::faults_are_invisible)).
     pub layers: bool,
 }

@@ -215,7 +215,8 @@ impl<S: Spec> Check for WorldCheck<S> {
     }
 }
 
-/// Serves stateright's web explorer on a loopback port until the process exits.
+/// Serves stateright's web explorer on a loopback port until the process exits. Callers pass rules
+/// `with_early_losses`, so that the user can drop any message at any time.
 pub(crate) fn serve(explored: StaterightModel, port: u16) {
     let _ = explored.with_named_properties().checker().serve(("127.0.0.1", port));
 }

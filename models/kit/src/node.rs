@@ -1,6 +1,6 @@
 //! One node of a world: its machine, its ledger, its disk, and the inputs that its driver has yet to deliver.
-//! The ledger is the one used in production. It holds back a step's outputs until the records before them are
-//! durable (fsynced).
+//! The ledger is the one used in production. It holds back a step's outputs, except immediate ones, until the
+//! records before them are durable (fsynced).
 
 use std::cell::Cell;
 use std::collections::VecDeque;

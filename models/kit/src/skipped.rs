@@ -19,11 +19,12 @@ pub(crate) const BY_SIMULATION: &str =
     "NOT JUDGED in a simulation: `sometimes`, `LeadsTo` and `check_transition`";
 
 thread_local! {
-    /// The claims that [`mention`] has named on this thread.
+    /// The names of the properties that [`mention`] has already warned about on this thread.
     static MENTIONED: RefCell<BTreeSet<&'static str>> = const { RefCell::new(BTreeSet::new()) };
 }
 
-/// The claims of these kinds. A `LeadsTo` has the kind `Eventually`.
+/// The name and kind of each of the spec's properties that has one of these `kinds`. A `LeadsTo` has the kind
+/// `Eventually`.
 pub(crate) fn claims(rules: &dyn AnyRules, kinds: &[Kind]) -> Vec<(&'static str, Kind)> {
     let leads_to = rules.claims().into_iter().map(|claim| (claim.name(), Kind::Eventually));
     rules.properties().chain(leads_to).filter(|(_, kind)| kinds.contains(kind)).collect()

@@ -166,8 +166,9 @@ pub struct World<S: Spec> {
     pub(crate) nodes: SmallVec<[Arc<Frozen<S>>; INLINE_NODES]>,
     pub(crate) network: Network<MessageOf<S>>,
     pub(crate) spent: Spent,
-    /// Set only in random walks. Unlike `spent`, it also counts the requests and faults that have no limit.
-    /// Comparisons and hashes ignore it. It is boxed to keep `World` small in searches, where it is `None`.
+    /// Set only in random walks and in replays of their traces. Unlike `spent`, it also counts the requests
+    /// and faults that have no limit. Comparisons and hashes ignore it. It is boxed to keep `World` small in
+    /// searches, where it is `None`.
     pub(crate) counted: Option<Box<Spent>>,
     pub(crate) ghost_state: Arc<GhostState<S::History>>,
     pub(crate) violated_property: Option<&'static str>,
@@ -269,7 +270,7 @@ impl<S: Spec> World<S> {
     }
 }
 
-/// The index of a node.
+/// The position of node `id` in `World::nodes`.
 pub(crate) fn node_index(id: NodeId) -> usize {
     usize::try_from(id.0).unwrap_or(usize::MAX)
 }
@@ -380,8 +381,9 @@ pub struct Rules<S: Spec> {
     /// Set to replay the trace of a random walk. Initial worlds then count all requests and faults, as the
     /// walk did, and not only those with a limit (see [`Spent`]).
     replays_walks: bool,
-    /// Whether successors include crashes and wrong starts. Clearing this differs from a crash limit of 0,
-    /// which would also apply to the prologue and so could change the initial worlds.
+    /// Whether `successors` includes crashes and wrong starts. It is cleared to look for a trace without
+    /// crashes. A crash limit of 0 would not do, because it would also apply to `Environment::prologue`, and
+    /// so could change the initial worlds.
     explores_crashes: bool,
     pub(crate) rename_cache: PerThread<RenameCache>,
     step_cache: PerThread<StepCache>,
@@ -399,9 +401,9 @@ impl<S: Spec> Rules<S> {
         let kinds = (0..spec.nodes()).map(|at| claims.kind(NodeId(at as u64)));
         let symmetric = claims.is_symmetric() && kinds.is_sorted();
         let late_losses = claims.faults_are_invisible();
-        // A wrong start can roll back or erase a disk. Removing messages without effect and atomic flushes
-        // both assume that durable state is never lost, so they are off if wrong starts are allowed (see
-        // "Wrong starts" in `successors.rs`).
+        // A wrong start can roll back or erase a disk. The reductions `removes_without_effect` and
+        // `atomic_flushes` rely on disks that keep their content, so both are off if wrong starts are allowed
+        // (see "Wrong starts" in `successors.rs`).
         let disks_last = limits.wrong_starts_max() == 0;
         let has_admission = !spec.waivers().contains(&Waiver::Admission);
         Self {

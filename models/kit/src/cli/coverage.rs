@@ -75,8 +75,8 @@ fn coverage_gaps(coverage: &Coverage) -> Vec<String> {
     lines
 }
 
-/// Marks an `always` property as failed if no world of its protocol met its premise. We do so only for
-/// protocols whose worlds were all explored, because a skipped world might have met it.
+/// Marks an `always` property as failed if no world of its protocol met its premise. We do so only if all of
+/// the protocol's quick worlds were explored, because a skipped world might have met it.
 pub(super) fn fail_vacuous_properties(registry: &Registry, reports: &mut [Report]) {
     for protocol in &registry.protocols {
         let mut own: Vec<_> = reports.iter_mut().filter(|report| report.protocol == protocol.name).collect();

@@ -49,7 +49,7 @@ impl ProgressLine {
         }
     }
 
-    /// Shows `text` behind the title.
+    /// Shows `text` after the title.
     pub(super) fn set_text(&self, text: &str) {
         self.bar.set_message(format!("{}  {text}", self.title));
     }

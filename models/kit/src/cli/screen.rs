@@ -16,7 +16,7 @@ pub struct Screen<'a> {
     err: &'a mut dyn Write,
     /// Whether results go to `err`, because `out` is reserved for data.
     out_is_data: bool,
-    /// Whether a live line is drawn on standard error.
+    /// Whether standard error shows a *live line*, a progress line that is redrawn in place.
     pub(super) live: bool,
     /// The width of tables.
     pub(super) width: u16,

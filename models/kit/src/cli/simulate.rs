@@ -19,7 +19,7 @@ use super::progress::ProgressLine;
 use super::table::{Column, Row, count, count_noun, rate, seconds, short_count, table, wrapped};
 use super::{HOLDS, Registry, Screen, SimulateArgs, UNDECIDED, VIOLATED, coverage, interrupt, json, select};
 
-/// The interval between two updates of the live line.
+/// How often we redraw the progress line.
 const POLL: Duration = Duration::from_millis(100);
 /// The most failing seeds that are listed without traces.
 const SEEDS_NAMED_MAX: usize = 20;

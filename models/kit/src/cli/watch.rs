@@ -10,7 +10,7 @@ use crate::report::failed;
 use super::progress::ProgressLine;
 use super::{Bounds, Screen, UNDECIDED, interrupt};
 
-/// The interval between two updates of the live line and checks of time and memory.
+/// How often we redraw the progress line and check the limits on time and memory.
 const POLL: Duration = Duration::from_millis(100);
 /// The stack size of the thread that runs a check. It is large because a search may recurse deeply.
 const STACK_BYTES: usize = 256 << 20;
@@ -30,7 +30,7 @@ const STOPS: &str = "the search ends when it is stopped";
 /// far, and returns the exit status.
 pub(super) type Conclude<'a> = &'a mut dyn FnMut(Report, &mut Screen<'_>) -> Result<u8, String>;
 
-/// Runs `check`, and shows its progress behind `title`.
+/// Runs `check`, and shows its progress after `title`.
 ///
 /// A step that never returns cannot be interrupted. We cannot detach its thread either, because it borrows
 /// `check`. So if a check does not finish after being told to stop, this function calls `conclude` and exits

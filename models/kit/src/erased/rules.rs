@@ -271,8 +271,8 @@ impl<S: Spec> AnyRules for Rules<S> {
                 });
             }
         };
-        // `actions` leaves out every action whose budget is spent. To find those, list the actions under
-        // rules without limits, and see which of them our own limits reject.
+        // `Rules::actions` leaves out every action whose budget is spent. To find those, list the actions
+        // under rules without limits, and see which of them our own limits reject.
         let mut actions = Vec::new();
         Self::new(self.spec().clone(), Limits::default()).actions(world, &mut actions, &mut Withheld::new());
         for action in &actions {

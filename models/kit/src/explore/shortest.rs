@@ -12,8 +12,8 @@ use crate::report::Violation;
 use crate::world::Action;
 
 /// Limits the search for a trace without crashes to this multiple of the states that the search with crashes
-/// needed. The bug may require a crash, and the state space may be infinite, so it might otherwise never
-/// finish.
+/// needed. Without a limit it might never finish, because the bug may require a crash and the state space may
+/// be infinite.
 const CRASHLESS_EFFORT: u64 = 8;
 /// The search for a trace without crashes is always allowed at least this many states.
 const CRASHLESS_STATES_MIN: u64 = 20_000;

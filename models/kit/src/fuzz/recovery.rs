@@ -93,7 +93,8 @@ fn visible_to_recovery<S: Subject>(disk: &DiskOf<S>) -> DiskOf<S> {
     }
     for log in (0..=u8::MAX).map(LogId) {
         let mut entries = disk.log(log);
-        // This fails only for an entry at the very end of the 64-bit index range, which we then leave out.
+        // A random disk may have a log that runs past index `u64::MAX`. Appending those entries fails, so we
+        // leave them out.
         _ = entries.try_for_each(|(index, entry)| seen.apply(Record::append(log, index, entry.clone())));
     }
     seen

@@ -158,8 +158,8 @@ impl<'a> HappensBefore<'a> {
         }
     }
 
-    /// The writes to `key` that a read at `at` must take into account: each client's last completed write
-    /// that is causally before `at`, and all writes of unknown outcome that are.
+    /// The writes to `key` that are causally before access `at` and that a read there must take into account:
+    /// each client's last completed write, and every write of unknown outcome.
     fn last_writes(&self, key: usize, at: usize) -> impl Iterator<Item = usize> {
         let last = move |client| {
             let writes = self.writes.get(&(client, key))?;

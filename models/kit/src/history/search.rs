@@ -2,11 +2,11 @@
 //! just-in-time linearization of Lowe 2017.
 //!
 //! The search goes through the returns in time order. An operation is *open* between its call and its return.
-//! Before each return, some open operations take effect in any order, and the returning one must be among
-//! them unless it already has. Nothing is lost by delaying each operation until just before the next return.
-//! So a *configuration* (a node of the search) only needs the object's state and the set of open operations
-//! that have taken effect. Operations that have returned are forgotten, and no configuration is tried twice.
-//! The search fails when no configuration is left, so the calls after a violation cost nothing.
+//! Before each return, some open operations take effect in any order, and the returning one must have taken
+//! effect by then. Nothing is lost by delaying each operation until just before the next return. So a
+//! *configuration* (a node of the search) only needs the object's state and the set of open operations that
+//! have taken effect. Operations that have returned are forgotten, and no configuration is tried twice. The
+//! search fails when no configuration is left, so the calls after a violation cost nothing.
 //!
 //! Three rules keep the search small:
 //! - A read that matches the current state takes effect immediately. It changes nothing, so any order in
@@ -106,7 +106,7 @@ struct Plan<'a, O, R> {
     /// For each return in turn, the indices in `returns` of the operations that are open just before it. The
     /// returning operation comes first.
     open: Vec<u32>,
-    /// The number of slots.
+    /// The largest number of operations that are open at the same time, and so the number of bits in `Slots`.
     slots: usize,
     /// The operations of unknown outcome, grouped into kinds and sorted by the time of each kind's first
     /// call.

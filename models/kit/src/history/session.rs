@@ -177,13 +177,13 @@ impl<'a> VersionOrder<'a> {
         Err((self.guarantee.violation_text(), because.copied().chain(nodes).collect()))
     }
 
-    /// Goes through one client's accesses, and adds an edge for each value that the guarantee requires one of
-    /// its reads to be at least as new as.
+    /// Goes through one client's accesses. The guarantee requires each read to be at least as new as some
+    /// writes, so we add an edge from each of those to the write whose value the read returned.
     fn check_session(&mut self, session: &[usize]) -> Result<(), GuaranteeViolation> {
         let mut own_writes: Map<usize, usize> = Map::default();
         let mut own_reads: Map<usize, (usize, usize)> = Map::default();
-        // For each other client, or this one: the latest of its writes that this client has read so far, and
-        // the read that saw it.
+        // Indexed by writing client: the latest of that client's writes that this session has read so far,
+        // and the read that saw it.
         let mut seen: Vec<Option<(usize, usize)>> = vec![None; self.found.sessions.len()];
         for at in session {
             let access = &self.found.all[*at];

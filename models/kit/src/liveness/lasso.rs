@@ -60,7 +60,8 @@ impl PendingStates {
         self.reached_from.keys().copied().collect()
     }
 
-    /// A path from an initial state to `state`, through a state where the premise begins to hold.
+    /// A path from an initial state to `state` on which the claim's premise holds at some point, and its
+    /// conclusion does not hold from there on.
     fn path_to(&self, graph: &Graph, state: u32) -> Vec<u32> {
         let mut waiting = vec![state];
         let mut at = state;
@@ -124,8 +125,8 @@ fn lacks(component: &Subgraph<'_>, state: u32, due: Obligation) -> bool {
     }
 }
 
-/// What a cycle in this component must do to be fair to each class that is possible in it. It must take a
-/// strongly fair class, and a weakly fair one that is possible in every state. For any other class, it is
+/// What a cycle in this component must do to be fair to each class that is possible in it. It must take every
+/// strongly fair class, and every weakly fair one that is possible in all states. For any other class, it is
 /// enough to visit a state in which the class is impossible.
 fn obligations(graph: &Graph, component: &Subgraph<'_>) -> Vec<Obligation> {
     let (mut possible, mut taken) = (BTreeMap::new(), BTreeMap::new());

@@ -66,7 +66,7 @@ pub(super) fn drawing(
     })
 }
 
-/// The drawing so far.
+/// Collects the rows, phases and messages of a `Drawing` while a trace is replayed.
 struct DrawingBuilder<'a> {
     rules: &'a dyn AnyRules,
     rows: Vec<Row>,

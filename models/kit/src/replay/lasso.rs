@@ -100,9 +100,9 @@ impl dyn AnyRules {
         self.check_fairness(&cycle, claim)
     }
 
-    /// Replays `trace` and returns the worlds from action `from` to the end. Fails unless the claim is still
-    /// waiting at the end (its premise has held, and its conclusion has not held since), or if the conclusion
-    /// holds in one of these worlds.
+    /// Replays `trace` and returns the worlds from action `from` to the end. The claim must be waiting at the
+    /// end: its premise has held, and its conclusion has not held since. Fails if it is not, or if the
+    /// conclusion holds in any of the returned worlds.
     pub(crate) fn cycle(
         &self,
         trace: &AnyTrace,

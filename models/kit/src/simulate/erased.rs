@@ -52,8 +52,8 @@ pub(super) trait AnySimulated: AnyRules {
 
     /// The messages in flight, in the order of the network.
     fn in_flight(&self, world: &AnyWorld) -> Vec<Sent>;
-    /// For shrinking: returns `wanted` if it is in flight. Otherwise returns the greatest message in flight
-    /// that has the same sender, receiver and enum variant.
+    /// For shrinking: returns `wanted` if it is in flight. Otherwise returns a message in flight with the
+    /// same sender, receiver and enum variant. Of several, it takes the greatest by `Ord`.
     fn similar_envelope(&self, world: &AnyWorld, wanted: &AnyEnvelope) -> Option<AnyEnvelope>;
     /// The mistakes with which an operator may start a node.
     fn possible_mistakes(&self, world: &AnyWorld, id: NodeId) -> Vec<Mistake>;

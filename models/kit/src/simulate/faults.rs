@@ -33,7 +33,8 @@ const SLOW_DISKS_PER_MILLE: u32 = 200;
 const SLOW_LINKS_PER_MILLE: u32 = 200;
 /// Per mille of seeds in which links have a limited bandwidth, if `FaultModel::slowest_byte` is set.
 const NARROW_LINKS_PER_MILLE: u32 = 200;
-/// Per mille of seeds in which some nodes fail permanently, if `FaultModel::lost_max` is not 0.
+/// Per mille of seeds in which some nodes fail permanently, if `FaultModel::lost_max` is not 0. Seeds with
+/// wrong starts are exempt.
 const LOST_NODES_PER_MILLE: u32 = 250;
 /// Per mille of seeds in which reads from disk are slow, if `Simulated::slowest_read` is set.
 const SLOW_READS_PER_MILLE: u32 = 300;
@@ -282,7 +283,7 @@ impl Faults {
 
 /// Decides how often operators start a node with a wrong disk or configuration in the run of `seed`. `None`
 /// in most seeds, and always if the protocol does not tolerate that. It uses a separate random stream, so
-/// that it does not change the other faults that are sampled for the seed.
+/// that it does not shift the random numbers from which the other faults are sampled.
 pub(super) fn wrong_starts(seed: u64, model: &FaultModel, pace: u64) -> Option<Episodes> {
     let mut rng = Rng::new(seed, "wrong starts");
     let pace = pace.clamp(1, DETECTION_TIME_MAX);

@@ -41,8 +41,7 @@ impl Rng {
 
     /// True with a probability of `chance` in a thousand.
     pub fn per_mille(&mut self, chance: u32) -> bool {
-        // Don't consume a random number if `chance` is 0. That is common, because most kinds of faults are
-        // off in a given run.
+        // A `chance` of 0, as for a fault that is turned off in this run, consumes no random number.
         chance > 0 && self.below(1000) < u64::from(chance)
     }
 

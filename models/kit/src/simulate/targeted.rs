@@ -9,8 +9,8 @@
 //! apart, whatever the latencies of a run. In some runs the outage *rotates*: each fault ends the outage of
 //! the previous target, so that former leaders return.
 //!
-//! Targeted faults use separate random streams, so they don't affect the random numbers of a run that has
-//! none.
+//! Targeted faults use their own random streams, so a run without them behaves as if this module did not
+//! exist.
 
 use std::ops::RangeInclusive;
 
@@ -146,7 +146,7 @@ pub(super) struct TargetTracker {
     rng: Rng,
     /// The current fault target, and a number that changes each time it is elected, such as its term.
     pub(super) target: Option<(NodeId, u64)>,
-    /// When the scheduled fault is injected.
+    /// What must still happen before the scheduled fault is injected. `None` if no fault is scheduled.
     trigger: Option<Trigger>,
     /// The node that the last fault hit.
     pub(super) last_target: Option<NodeId>,
@@ -162,7 +162,8 @@ impl TargetTracker {
         }
     }
 
-    /// Records a step of a node, and whether it notified its application.
+    /// Counts a step of node `id` towards the trigger, if that node is the target. `told` says whether the
+    /// step notified the application.
     pub(super) fn note_step(&mut self, id: NodeId, told: bool) {
         if self.target.is_none_or(|(who, _)| who != id) {
             return;

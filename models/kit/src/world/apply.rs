@@ -262,8 +262,8 @@ fn check_possible(holds: bool) -> Result<(), Refused> {
 
 impl<S: Spec> World<S> {
     /// Spends one unit of a budget, or fails if `limit` is reached. If there is no limit, `spent` stays
-    /// unchanged, because a search would otherwise treat equivalent worlds as different. `counted`, which
-    /// only random walks have, is always incremented.
+    /// unchanged, because a search would otherwise treat equivalent worlds as different. `counted`, if the
+    /// world has it, is incremented with or without a limit.
     fn spend(
         &mut self,
         budget: fn(&mut Spent) -> &mut u64,

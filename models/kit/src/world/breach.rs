@@ -42,8 +42,8 @@ impl Breach {
         Self::because(CHOICES_DECLARED, format!("It calls `cx.choose` with {ranges:?}"))
     }
 
-    /// The violation for a panic during recovery. Call it right after catching the panic, as
-    /// `machine_panicked`.
+    /// The violation for a panic during recovery. Call it right after catching the panic, because the message
+    /// is read from a thread-local.
     pub(crate) fn recovery_panicked() -> Self {
         Self::because(RECOVERY_RESTORES_STATE, format!("`recover` {}", last_panic()))
     }

@@ -17,8 +17,8 @@ pub(crate) const SEARCH_LIMITS: [&str; 2] = [CHOICES_ARE_FEW, STARTS_ARE_FEW];
 pub(crate) const STARTS_ARE_FEW: &str = "the choices of the first start have no more than 4096 combinations";
 pub(crate) const CHOICES_ARE_FEW: &str = "the choices of a step have at most 65,536 results";
 pub(super) const SEARCH_SCRIPTS_MAX: u32 = 1 << 16;
-/// The number of scripts per step that a random walk enumerates. A walk picks among only 512 actions of each
-/// kind, so one step with many scripts would otherwise crowd out the other steps.
+/// The maximum number of scripts per step that a random walk enumerates. A walk picks among only 512 actions
+/// of each kind, so one step with many scripts would otherwise crowd out the other steps.
 pub(super) const WALK_SCRIPTS_MAX: u32 = 64;
 /// A sentinel script meaning "too many scripts to enumerate". `choose` never returns `u32::MAX`, so it cannot
 /// be a real script. Applying an action with it violates [`CHOICES_ARE_FEW`].

@@ -528,7 +528,8 @@ impl<S: Spec> StepRunner<'_, S> {
         self.start(reborn, script)
     }
 
-    /// Starts a node after its recovery, unless that has failed.
+    /// Runs the `Start` step of the `recovered` node. If recovery failed, records that as a violation
+    /// instead.
     fn start(&mut self, recovered: Result<Node<S>, Breach>, script: &[u32]) -> Result<(), Refused> {
         match recovered {
             Ok(node) => {
@@ -611,7 +612,7 @@ impl<S: Spec> StepRunner<'_, S> {
         });
         let Some((adapted, origin)) = departure else { return self.note_panic() };
         let Some(message) = adapted else { return };
-        // The signature is needed for symmetry reduction only.
+        // Only symmetry reduction uses the signature (a hash that ignores node ids), so skip it otherwise.
         let signature = if *symmetric { spec.extensions().reductions.message_signature(&message) } else { 0 };
         let sent = Arc::new(InFlight::new(Envelope { from: self.id, to, message }, origin, signature));
         self.step.sends.push(match &mut self.interner {

@@ -42,12 +42,12 @@ pub(crate) struct Finding {
     pub(crate) seconds: f64,
     /// The number of actions in the trace: for the search as reported, for the simulator after minimisation.
     pub(crate) steps: Option<usize>,
-    /// Whether the marked line was executed; null if no line is marked.
+    /// Whether the line that the mutant marks with `@reached;` was executed; null if it marks none.
     pub(crate) reached: Option<bool>,
     /// The explanation in the mutant's file of why this explorer cannot find it, if there is one.
     pub(crate) argument: Option<String>,
-    /// Whether this run used the default bounds or seeds, for which `argument` was written. Only then is it
-    /// an error to find the mutant despite the argument, because a larger run may legitimately find more.
+    /// Whether it is an error to find the mutant despite `argument`. That was written for the default bounds,
+    /// seeds and events, and a larger run may legitimately find more.
     pub(crate) binding: bool,
     /// What went wrong, or which parts did not end.
     pub(crate) detail: Option<String>,

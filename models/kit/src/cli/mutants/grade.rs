@@ -103,7 +103,8 @@ pub(crate) struct Grade {
     /// The explorers that violated an expected property: `dfs`, `stateright`, `lasso`, `histories` or
     /// `simulator`.
     pub(crate) found_by: Vec<String>,
-    /// Whether an explorer executed the marked line; null if no line is marked or nothing was run.
+    /// Whether an explorer executed the line that the mutant marks with `@reached;`. Null if it marks none,
+    /// or nothing was run.
     pub(crate) reached: Option<bool>,
     /// Why the mutant is equivalent or inapplicable.
     pub(crate) argument: Option<String>,

@@ -38,7 +38,8 @@ struct Placed<'a> {
 /// Builds as many of `mutants` as possible into one binary, and then restores the sources. After a failed
 /// build, we drop the mutants that caused the errors and try again.
 ///
-/// `build` receives the indices of the planted mutants. If it fails, it returns the files and byte offsets of the errors.
+/// `build` receives the indices of the mutants that the sources now contain. If it fails, it returns the
+/// files and byte offsets of the errors.
 pub(crate) fn build_together<T>(
     sources: &Sources<'_>,
     mutants: &[Vec<Change>],

@@ -22,7 +22,7 @@ const STATES_MAX: u64 = 50_000_000;
 pub(super) struct Run {
     /// One entry for each check.
     pub(super) checks: Vec<RunCheck>,
-    /// Whether the marked line was executed.
+    /// Whether the line that the mutant marks with `@reached;` was executed.
     #[serde(default)]
     reached: Option<bool>,
 }

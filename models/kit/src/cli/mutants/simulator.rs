@@ -18,7 +18,7 @@ use super::{EVENTS, GRACE, SEEDS, TIMEOUT_SECONDS, parse_results};
 #[derive(Clone, Debug, Deserialize)]
 pub(super) struct Run {
     simulations: Vec<RunSimulation>,
-    /// Whether the marked line was executed.
+    /// Whether the line that the mutant marks with `@reached;` was executed.
     #[serde(default)]
     reached: Option<bool>,
 }

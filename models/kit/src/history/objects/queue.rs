@@ -63,9 +63,9 @@ impl<V: Clone + Eq + Hash> Sequential for Queue<V> {
         matches!(outcome, Some(QueueOutcome::Item(None)))
     }
 
-    /// A value that was never dequeued must be queued behind all values that were, so its `Enqueue` cannot
-    /// affect a known outcome. The exception is a history with a `Dequeue` of unknown outcome, which may have
-    /// removed that value.
+    /// A value that was never dequeued is behind all values that were, so we never need its `Enqueue` to
+    /// explain a known outcome. The exception is a history with a `Dequeue` of unknown outcome, which may
+    /// have removed that value.
     fn search_hints<'a>(
         &'a self,
         history: &mut dyn Iterator<Item = Observed<'a, QueueOperation<V>, QueueOutcome<V>>>,

@@ -108,8 +108,8 @@ impl<V: Clone + Eq + Hash> Sequential for Register<V> {
     }
 
     /// A write of unknown outcome matters only if some read or compare-and-swap may have seen its value. The
-    /// exception is a history with a compare-and-swap that failed or may have failed, because any write could
-    /// be the reason for that.
+    /// exception is a history with a compare-and-swap that certainly ran but is not known to have succeeded,
+    /// because any write could have made it fail.
     fn search_hints<'a>(
         &'a self,
         history: &mut dyn Iterator<Item = Observed<'a, Self::Operation, Self::Outcome>>,

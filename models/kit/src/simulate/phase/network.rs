@@ -20,7 +20,7 @@ pub(super) struct Link {
 pub(super) struct ActivePartition {
     cut: Cut,
     until: u64,
-    /// The time between two changes of flapping links.
+    /// If the partition flaps, the time after which its links toggle between cut and working.
     flap_interval: Option<u64>,
 }
 
