@@ -16,7 +16,7 @@ pub struct Screen<'a> {
     err: &'a mut dyn Write,
     /// Whether results go to `err`, because `out` is reserved for data.
     out_is_data: bool,
-    /// Whether a live line is drawn on standard error.
+    /// Whether standard error shows a *live line*, a progress line that is redrawn in place.
     pub(super) live: bool,
     /// The width of tables.
     pub(super) width: u16,
@@ -68,7 +68,7 @@ impl<'a> Screen<'a> {
         }
     }
 
-    /// Writes a line of progress to `err`, if no live line shows it.
+    /// Writes a progress message to `err`, unless the terminal already shows a live progress line.
     pub(super) fn print_progress(&mut self, line: impl Display) {
         if !self.live {
             self.print_error(line);

@@ -1,4 +1,4 @@
-//! Messages, timers, requests and actions of any protocol.
+//! Type-erased messages, timers, requests and actions (see `erased.rs`).
 
 use std::any::Any;
 use std::convert::Infallible;
@@ -22,17 +22,17 @@ pub(crate) type AnyEnvelope = Envelope<AnyValue>;
 /// A trace of any protocol.
 pub(crate) type AnyTrace = Trace<AnyAction>;
 
-/// A message, a timer or a request.
+/// A type-erased message, timer or request.
 #[derive(Clone)]
 pub(crate) struct AnyValue(Arc<dyn Content>);
 
-/// The content of an [`AnyValue`].
+/// The trait object inside an [`AnyValue`].
 pub(crate) trait Content: Any + fmt::Debug + Send + Sync {
     fn equals(&self, other: &AnyValue) -> bool;
     /// Whether both are the same variant of an enum. Always true for other types.
     fn is_same_variant(&self, other: &AnyValue) -> bool;
     fn to_json(&self) -> serde_json::Result<Box<RawValue>>;
-    /// `bytes`, followed by this value in postcard's format.
+    /// Appends the postcard encoding of this value to `bytes`.
     fn append_postcard(&self, bytes: Vec<u8>) -> postcard::Result<Vec<u8>>;
 }
 
