@@ -69,7 +69,9 @@ impl Lineage {
 
     fn adopt(&mut self, identity: u64) {
         if self.identity.replace(identity).is_none() {
-            // While we had no identity, we admitted senders without an origin unchecked. Forget them, so that
+            // Until now we did not know our cluster's identity, so we admitted senders that showed no
+            // `Origin` (nodes of an earlier release) without any check. `has_origin` records those members as
+            // `false`, and `admit_sender` keeps admitting a member with such an entry. Clear the map, so that
             // they have to prove their membership now.
             self.has_origin.clear();
         }

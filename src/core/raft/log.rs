@@ -285,8 +285,11 @@ impl<C> Log<C> {
         later.checked_sub(1).and_then(|at| self.term_starts.get(at)).map(|start| start.term)
     }
 
-    /// The last index at or before `index` whose term is at most `term`, with its term. If no entry of this log qualifies,
-    /// the start of the log, or `index` if that is before it.
+    /// Finds the last position at which this log may match another log that has `term` at `index`. That is
+    /// our last entry at or before `index` whose term is at most `term`.
+    ///
+    /// If no entry qualifies, returns the start of the log. If `index` lies before the start, returns `index`
+    /// with term 0.
     pub(super) fn find_conflict_by_term(&self, index: Index, term: Term) -> Position {
         let is_later = |entry: &Entry<C>| entry.term > term;
         let runs = self.runs.partition_point(|run| !run.entries.first().is_some_and(is_later));

@@ -314,7 +314,11 @@ impl<P: Payload> Link<P> {
     }
 
     /// Handles an `Opened` that arrives while we already have a session, which is the reply to a barrier.
-    /// `retry` sent the barrier instead of a probe, so send that probe now.
+    ///
+    /// A *probe* is a `Progress` that asks the callee which of our calls it has lost. After resending such
+    /// calls, we ignore these lists until the callee has answered a *barrier*, a repeated `Open`. Otherwise
+    /// the replies to older probes would make us resend the same calls again. `retry` sent the barrier
+    /// instead of a probe, so send that probe now.
     fn pass_barrier(
         &mut self,
         to: NodeId,

@@ -245,10 +245,14 @@ impl Member {
     /// Like `step`, for a recovery that imports the shard of a completed move a second time (see
     /// `node/rescue.rs`).
     ///
-    /// The source may have discarded its whole journal, because the original destination had received those
-    /// writes. Our cursor then never reaches the end of the journal, so the source marks no chunk as the
-    /// last. The scan has copied the values of those writes anyway. So once the scan is done, we treat a
-    /// chunk that does not advance the cursor as the end of the import.
+    /// An import normally copies two things: a *scan* of all keys in the range, and the source's *journal* of
+    /// the keys that were written meanwhile (see `source.rs`). It finishes with a chunk that the source marks
+    /// as the last, once our cursor has reached the end of the journal.
+    ///
+    /// In a second import, that chunk may never come, because the source may have discarded its whole journal
+    /// during the original move. We do not need those entries, since our scan has copied the values that they
+    /// refer to. So once the scan is done, we treat a chunk that does not advance the cursor as the end of
+    /// the import.
     pub(super) fn step_of_refetch(&mut self, step: Step, values: &mut dyn Values) -> Reply {
         let scanned = match &step.action {
             Action::Import(piece) if piece.cursor.scan == Scan::Done => Some(piece.cursor.clone()),

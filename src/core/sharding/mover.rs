@@ -358,9 +358,12 @@ impl Mover {
         }
     }
 
-    /// Handles a move whose winner has committed the outcome, but whose loser does not reply to the request
-    /// to drop its copy. We first free the winner for other moves. On a later failure we retire the loser, if
-    /// it has lost its majority and owns no shards.
+    /// Called each time that the request to drop the leftover copy of a decided move fails. The *winner*, the
+    /// group that serves the shard from now on, has committed the outcome. The *loser*, which has the
+    /// leftover copy, does not reply.
+    ///
+    /// We first free the winner, so that it can take part in other moves. If the request fails again after
+    /// that, we retire the loser, provided that it has lost its majority and owns no shards.
     fn unblock(&mut self, layout: &Layout) {
         let Some((winner, loser)) = self.task.winner_and_loser() else { return };
         if layout.takes_part(winner, self.task.id) {

@@ -74,8 +74,8 @@ impl Source {
     pub(super) fn catch_up(&mut self, cursor: &Cursor, stop_within: u64) {
         let is_scanned = cursor.scan == Scan::Done;
         if is_scanned {
-            // Lower the limit to at most twice the current backlog (`room` counts half entries). A higher
-            // limit would only delay the point at which writers are throttled.
+            // Lower the limit to at most twice the current backlog. `room` counts half entries, so the factor
+            // is 2 * 2. A higher limit would only delay the point at which writers are throttled.
             self.room = self.room.min(4 * self.journal.len() as u64);
         }
         while let Some((key, _)) = self.journal.pop_from(&0, |number| *number < cursor.journal) {

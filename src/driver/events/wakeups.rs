@@ -40,9 +40,10 @@ impl Watch {
         if subscribers.read(|it| it.has_job) {
             return;
         }
-        // The new job reports only changes after `since`. Read `since` under the same lock that sets
-        // `has_job`, so that any subscriber who sees the flag does its own read later, and no change falls
-        // between the two.
+        // All subscribers share one job, which reports only changes after the log index `since`. A subscriber
+        // that finds `has_job` set starts no job, and queries the state after `begin` returns. We take
+        // `since` under the lock that sets `has_job`, so that query sees at least the state at `since`.
+        // Otherwise a change could be too late for the query and too early for the job.
         let start = |it: &mut Subscribers| {
             (!core::mem::replace(&mut it.has_job, true)).then(|| self.node.service().applied())
         };

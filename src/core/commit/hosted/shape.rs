@@ -96,7 +96,9 @@ impl Shape {
     }
 }
 
-/// The shape of the work of a running participant.
+/// Tracks the field and variant names that a running participant's work (the application's payload of a
+/// transaction) has used, and whether this [`Shape`] has been persisted. After a restart, the stored shape
+/// reveals an incompatible change to the work's type.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct ShapeTracker {
     shape: Shape,

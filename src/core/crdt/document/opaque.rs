@@ -115,8 +115,13 @@ impl DotStore for Opaque {
     }
 
     fn join(&mut self, other: &Self, join: &Join<'_>) {
-        // An unknown field may be a counter, and a search must find it. Adopting a pruning depends on whether
-        // the state has counters, so replicas with and without this field's type could otherwise diverge.
+        // To find out whether a state contains a counter, `Crdt::has` joins it into an empty store with
+        // `join.search` set, and each counter answers by copying itself. We do not know this field's type,
+        // but an entry with `Tag::Total` may belong to a counter, so we answer in the same way.
+        //
+        // The answer decides which old epochs a replica drops when it merges a pruned state (see
+        // `obsolete_epochs` in `sync/prune.rs`). A replica that knows the field's type and one that does not
+        // must get the same answer, or they could diverge.
         if join.search == Some(Part::Counter)
             && other.0.entries.iter().any(|(_, (tag, _))| *tag == Tag::Total)
         {

@@ -345,8 +345,8 @@ impl Tree {
         self.adopt_orphans(dot);
     }
 
-    /// Adds the place of a new item, and the places of up to `wanted` items inserted directly after it, as
-    /// many as fit into its run. Returns the number of these further places.
+    /// Adds the [`Place`] (list position) of a new item, and the places of up to `wanted` items inserted
+    /// directly after it, as many as fit into its run. Returns the number of these further places.
     pub(super) fn add_continued(&mut self, dot: Dot, place: &Place, wanted: usize) -> u32 {
         let stays_alone = wanted == 0 || self.is_awaited(dot..later(dot, Bits::CAPACITY));
         self.add(dot, place, true);
@@ -361,8 +361,9 @@ impl Tree {
         count
     }
 
-    /// Whether an existing place already refers to one of these new dots. That can happen only with corrupt
-    /// data, or if two processes share an epoch.
+    /// Whether an orphan, a move or a bridge in the tree already refers to one of `dots`, the ids of the list
+    /// positions that we are about to add. Nothing should know these ids yet, so this happens only with
+    /// corrupt data, or if two processes share an epoch and therefore generate the same dots.
     fn is_awaited(&self, dots: Range<Dot>) -> bool {
         self.orphans.range((dots.start, Dot::default())..(dots.end, Dot::default())).next().is_some()
             || self.moves.range(dots.clone()).next().is_some()

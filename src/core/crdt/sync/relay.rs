@@ -179,8 +179,10 @@ impl<S: DotStore> AntiEntropy<S> {
         }
         pending.sort_unstable_by_key(|peer| (*peer <= last, *peer));
         self.relay.asked = pending.first().copied();
-        // Spread the questions over the range of ids. Members with distant ids are in different parts of the
-        // tree, so they know of different holders, and they are less likely to have failed together.
+        // Ask members whose ids are far apart, rather than consecutive ones. Each answer names *holders*:
+        // members that have had the same digest, and that we then need not ask (see the module header).
+        // Members with distant ids are in different parts of the relay tree, so their answers overlap less.
+        // They are also less likely to have failed together.
         let stride = pending.len().div_ceil(self.config.fan_out.max(1));
         pending.into_iter().step_by(stride).collect()
     }

@@ -12,8 +12,9 @@ use crate::events::broker::BrokerError;
 /// The most unreported failures that a `Failures` tracks individually. Older ones are merged into `evicted`,
 /// which only a flush can clear, not the reply of the failed message.
 const MAX_UNREPORTED: usize = 1024;
-/// How many failures we remember by item number. If we have forgotten a failure after the start of a flush's
-/// range, the flush reports an error, although that failure may lie beyond the end of the range.
+/// How many of the latest failures we remember by item number. Of the older ones we keep only the highest
+/// number, `last_forgotten`. If that number is above the start of a flush's range, we cannot tell whether an
+/// item in the range has failed, so the flush reports an error to be safe.
 const MAX_RECENT: usize = 1024;
 
 /// A point in a producer's sequence of publishes: how many items had been queued by then, and how many had

@@ -125,9 +125,11 @@ impl<D: Payload> Participant<D> {
         saga.peers.iter().map(|peer| unacknowledged_by(saga, self.me, name, plan, peer)).collect()
     }
 
-    /// Sends an event to each peer that needs new facts, compared with `before`, the unacknowledged facts
-    /// before the current change. `asked` is a peer that waits for a reply; if it gets no event, it gets an
-    /// `Ack`. Also keeps the resend timer running for as long as any facts are unacknowledged.
+    /// Tells the peers about a change to a saga. `before` is the result of `unacknowledged` from before the
+    /// change. Each peer that now has an unacknowledged fact that is not in `before` gets an event.
+    ///
+    /// `asked` is a peer that waits for a reply; if it gets no event, it gets an `Ack`. Also keeps the resend
+    /// timer running for as long as any facts are unacknowledged.
     pub(super) fn publish(
         &mut self,
         name: GlobalSagaId,

@@ -151,8 +151,9 @@ pub(in crate::driver) fn report_caught(payload: &(dyn Any + Send)) {
     }
 }
 
-/// Call this before the thread waits. If it is waiting in a destructor during a panic, the run or the process
-/// may end before the panic is caught, so we check now whether our hook missed it.
+/// Call this before the thread blocks. If other code has replaced our panic hook, we normally notice a panic
+/// only where it is caught (see `report_caught`). But a panicking thread that blocks in a destructor may
+/// never get that far, because the run or the process may end first. So we check for such a panic now.
 pub(super) fn report_unwinding() {
     if thread::panicking() && !is_unwinding_kill() {
         report_missed_panic("its message went to another panic hook");

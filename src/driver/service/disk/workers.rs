@@ -128,7 +128,9 @@ impl Workers {
         let workers = Arc::clone(self);
         self.running.change(|running| *running += 1);
         let spawned = spawn_thread(name, move || {
-            // Only a destructor of the application can panic here, once the node has stopped.
+            // `work` catches the application's panics in its jobs. But when the node has stopped, `work`
+            // drops the application's database, whose destructor may panic too. There is no node left to fail
+            // by then, so we ignore that panic. We catch it so that `running` is still decremented.
             let _ = catch_unwind(AssertUnwindSafe(|| work(&workers)));
             workers.running.change(|running| *running -= 1);
         });

@@ -163,9 +163,11 @@ impl DiskThread {
         }
     }
 
-    /// Takes orders from `queue` until the frame is full, and writes the frame. Returns the last
-    /// `Order::Hold` among them, so that a paused clock also stays still while the scrubber then handles its
-    /// part of these orders.
+    /// Takes orders from `queue` until the frame is full, and writes the frame.
+    ///
+    /// Returns the guard of the last `Order::Hold` among them. In a test with a paused clock, time jumps
+    /// ahead whenever the runtime is idle, unless such a guard exists. The caller keeps the guard until the
+    /// scrubber has run too, because `Job::PrepareStop` leaves a check of the files to the scrubber.
     fn next_frame(&mut self, queue: &mut VecDeque<Order>) -> Result<Option<ClockHold>, StoreError> {
         let mut bytes = 0;
         let mut last_hold = None;

@@ -37,8 +37,8 @@ impl<W: Payload> Acceptor<W> {
         if !ballots.instances.iter().map(|(manager, _)| manager).eq(managers) {
             return reject(from, Rejection::Contradiction, cx);
         }
-        // We have promised a leader's higher ballot, so we must not accept anything in ballot 0. That ballot
-        // will decide the transaction.
+        // A manager's vote belongs to ballot 0. If we have promised a higher ballot to a leader, we must not
+        // accept the vote any more. A higher ballot will decide the transaction instead.
         if ballots.promised > Ballot::ZERO {
             return;
         }
