@@ -1,6 +1,9 @@
 //! The cost of the steps of each protocol family, in memory and on one thread. `cargo bench -- raft/commit` selects
 //! benchmarks by name.
 
+// This package's library is the core: see `Cargo.toml`.
+extern crate quorate_steps as quorate;
+
 #[cfg(feature = "events")]
 mod broker;
 mod commit;
