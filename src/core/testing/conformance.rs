@@ -11,6 +11,10 @@
 //!
 //! The suite allows what the contract allows: lost, duplicated and reordered messages, late timers, and short loads. It cannot
 //! see whether a store really syncs, and it does not test limits or framing, which differ between drivers.
+//!
+//! Two mistakes are found only if they show in the suite's single attempt. A write that can overtake a load
+//! passes if the load happens to win the race. A clock that is read before waiting passes if the loop never
+//! waits for as long as 50 ms.
 
 mod probe;
 mod rules;

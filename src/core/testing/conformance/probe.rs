@@ -18,10 +18,12 @@ pub(super) const UNADAPTED: u64 = 1_000_004;
 pub(super) const ADAPTED: u64 = 1_000_006;
 /// This message makes the receiver generate random numbers and report them.
 pub(super) const DRAW: u64 = 1_000_008;
+/// In a script, the node replaces this mark with the milliseconds since the previous request.
+pub(super) const ELAPSED: u64 = 1_000_009;
 
 /// A machine that emits the effects in each request, and reports all other inputs at once. Odd messages are urgent.
 ///
-/// The suite reserves the messages from 1,000,000 to 1,000,009.
+/// The suite reserves the messages and marks from 1,000,000 to 1,000,009.
 #[derive(Clone, Debug)]
 pub struct Probe {
     recovered: Observation,
@@ -105,7 +107,13 @@ impl Machine for Probe {
             Input::Message { from, message } => Observation::Received(from, message),
             Input::Timer(timer) => Observation::Expired(timer, cx.now().since(self.last_request)),
             Input::Loaded { from, entries, .. } => Observation::Loaded(from, entries),
-            Input::Request(script) => {
+            Input::Request(mut script) => {
+                let elapsed = cx.now().since(self.last_request);
+                for effect in &mut script {
+                    if let Effect::Notify { notice: Observation::Mark(number @ ELAPSED), .. } = effect {
+                        *number = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
+                    }
+                }
                 self.last_request = cx.now();
                 self.has_shown_origin |=
                     script.iter().any(|it| matches!(it, Effect::Send { message: WITH_ORIGIN, .. }));

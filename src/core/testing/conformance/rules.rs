@@ -4,7 +4,7 @@
 use core::time::Duration;
 
 use super::Observation::{self, Admitted, Drew, Expired, Loaded, Mark, Received, Started};
-use super::probe::{self, ADAPTED, CELL, DRAW, LOG, REFUSED, UNADAPTED, WITH_ORIGIN};
+use super::probe::{self, ADAPTED, CELL, DRAW, ELAPSED, LOG, REFUSED, UNADAPTED, WITH_ORIGIN};
 use super::{Disk, Driver, NODES, Probe};
 use crate::durable::Record;
 use crate::id::NodeId;
@@ -30,6 +30,7 @@ pub(super) const ALL: &[(&str, Test)] = &[
     ("a message waits for the records before it", messages_wait),
     ("a message to the node itself waits for the records before it", loopback),
     ("a load returns the records before it", loads),
+    ("a write does not overtake a load", writes_follow_loads),
     ("a timer expires once, and not early", timers),
     ("a cancelled or replaced timer does not expire", cancelled_timers),
     ("acknowledged records survive a crash", recovery),
@@ -39,6 +40,7 @@ pub(super) const ALL: &[(&str, Test)] = &[
     ("a message that is not admitted is not stepped", admission),
     ("for_peer adapts each message to the capabilities of its receiver", adaptation),
     ("each node and each start draws other random numbers", random_numbers),
+    ("the clock is read after an input has arrived", fresh_clock),
 ];
 
 pub(super) fn run(driver: &mut dyn Driver, test: Test) -> Outcome {
@@ -124,8 +126,24 @@ fn loads(driver: &mut dyn Driver) -> Outcome {
         Some(Loaded(2, entries)) if entries == [20] || entries == [20, 30] => {}
         found => return Err(format!("expected entry 2, or entries 2 and 3, found {found:?}")),
     }
+    // A load may be short, so the one above also passes a driver that reads `from..upto`. With a single
+    // entry, that driver returns nothing.
+    driver.request(ONE, vec![Effect::Load { log: LOG, from: 3, upto: 3 }]);
+    expect(driver, ONE, &Loaded(3, vec![30]))
+        .map_err(|found| found + ". A load includes its last index: read `from..=upto`")?;
     driver.request(ONE, vec![Effect::Load { log: LOG, from: 5, upto: 9 }]);
     expect(driver, ONE, &Loaded(5, Vec::new()))
+}
+
+fn writes_follow_loads(driver: &mut dyn Driver) -> Outcome {
+    // Wait until the entry is durable. A load that had to wait for it would leave only after the whole
+    // batch, and that batch could include the truncation.
+    driver.request(ONE, vec![append(1), mark(1, AfterPersist)]);
+    expect(driver, ONE, &Mark(1))?;
+    let truncate = Effect::Persist(Record::Truncate { log: LOG, from: 1 });
+    driver.request(ONE, vec![Effect::Load { log: LOG, from: 1, upto: 1 }, truncate]);
+    expect(driver, ONE, &Loaded(1, vec![10]))
+        .map_err(|found| found + ". Pass loads and writes to the store in the order of their actions")
 }
 
 fn timers(driver: &mut dyn Driver) -> Outcome {
@@ -205,6 +223,28 @@ fn random_numbers(driver: &mut dyn Driver) -> Outcome {
         return Err(format!("{ONE} drew {first:?} again after a restart: give each start a new seed"));
     }
     Ok(())
+}
+
+fn fresh_clock(driver: &mut dyn Driver) -> Outcome {
+    driver.request(ONE, vec![mark(1, Immediate)]);
+    expect(driver, ONE, &Mark(1))?;
+    // Let time pass while `ONE` waits for an input. We use a timer of the other node for that, because a
+    // driver in virtual time need not advance its clock while no timer is set.
+    driver.request(TWO, vec![set_timer(1, 2 * MOMENT)]);
+    match driver.next_notice(TWO, PATIENCE) {
+        Some(Expired(1, _)) => {}
+        found => return Err(format!("{TWO}: expected timer 1, found {found:?}")),
+    }
+    // Demand only half of the time, to allow for a coarse clock.
+    driver.request(ONE, vec![mark(ELAPSED, Immediate)]);
+    match driver.next_notice(ONE, PATIENCE) {
+        Some(Mark(millis)) if Duration::from_millis(millis) >= MOMENT => Ok(()),
+        Some(Mark(millis)) => Err(format!(
+            "{ONE} saw {millis} ms between two requests that were {:?} apart: read the clock after waiting",
+            2 * MOMENT
+        )),
+        found => Err(format!("{ONE}: expected a mark, found {found:?}")),
+    }
 }
 
 fn draw(driver: &mut dyn Driver, node: NodeId) -> Result<[u32; 4], String> {

@@ -6,7 +6,7 @@ use crate::durable::Record;
 use crate::machine::Release::{AfterPersist, Immediate};
 use crate::machine::{Effect, Input};
 use crate::testing::Random;
-use crate::time::Delay;
+use crate::time::{Delay, Time};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Bug {
@@ -18,6 +18,8 @@ enum Bug {
     SendsAndThenWaits,
     LoopsBackEarly,
     LoadsTooMuch,
+    OmitsLastEntry,
+    LoadsLate,
     ExpiresEarly,
     IgnoresCancel,
     SkipsTruncation,
@@ -27,6 +29,7 @@ enum Bug {
     IgnoresAdmission,
     SkipsAdaptation,
     SharesSeed,
+    HasStaleClock,
 }
 use Bug::*;
 
@@ -49,6 +52,9 @@ impl Driver for Broken {
         if self.1 == Reorders {
             script.reverse();
         }
+        if self.1 == LoadsLate {
+            script.sort_by_key(|effect| matches!(effect, Effect::Load { .. }));
+        }
         script.retain_mut(|effect| {
             match (self.1, effect) {
                 (NotifiesEarly, Effect::Notify { release, .. })
@@ -64,6 +70,7 @@ impl Driver for Broken {
                     self.0.step(*to, Input::Message { from: node, message: UNADAPTED });
                 }
                 (LoadsTooMuch, Effect::Load { upto, .. }) => *upto += 1,
+                (OmitsLastEntry, Effect::Load { upto, .. }) => *upto -= 1,
                 (ExpiresEarly, Effect::SetTimer { after, .. }) => *after = Delay::exactly(Duration::ZERO),
                 (IgnoresCancel, Effect::CancelTimer(_))
                 | (SkipsTruncation, Effect::Persist(Record::Truncate { .. })) => return false,
@@ -76,6 +83,12 @@ impl Driver for Broken {
             node.feed(Input::Request(script));
             node.write_next();
             return;
+        }
+        if self.1 == HasStaleClock && self.0.node_mut(node).is_up() {
+            let stale = self.0.node_mut(node);
+            stale.now = Time::ZERO;
+            stale.feed(Input::Request(script));
+            return self.0.carry_out(node);
         }
         self.0.request(node, script);
         if self.1 == OmitsOrigins {
@@ -115,6 +128,7 @@ fn each_rule_detects_a_broken_driver() {
         SendsEarly,
         LoopsBackEarly,
         LoadsTooMuch,
+        LoadsLate,
         ExpiresEarly,
         IgnoresCancel,
         SkipsTruncation,
@@ -124,6 +138,7 @@ fn each_rule_detects_a_broken_driver() {
         IgnoresAdmission,
         SkipsAdaptation,
         SharesSeed,
+        HasStaleClock,
     ];
     let violated =
         bugs.map(|bug| check(|| Broken(Cluster::new(1), bug)).err().map(|violation| violation.rule));
@@ -134,4 +149,10 @@ fn each_rule_detects_a_broken_driver() {
 fn a_driver_that_waits_for_its_disk_may_not_send_early() {
     let violation = check(|| Broken(Cluster::new(1), SendsAndThenWaits)).err();
     assert_eq!(violation.map(|it| it.rule), Some("a message waits for the records before it"));
+}
+
+#[test]
+fn a_load_without_its_last_entry_is_found() {
+    let violation = check(|| Broken(Cluster::new(1), OmitsLastEntry)).unwrap_err();
+    assert!(violation.found.ends_with("read `from..=upto`"), "{violation}");
 }
