@@ -47,6 +47,18 @@ macro_rules! read_cell {
 pub(crate) use read_cell;
 
 /// One change of durable state.
+///
+/// # The indices of a log
+/// A log exists from its first append of at least one entry, which may be at any index. Until then,
+/// `Truncate` and `Discard` do nothing. From then on the log has a *first* and a *next* index, and keeps both
+/// even while it has no entries:
+///
+/// - `Append` must be at the next index, and advances it. Without entries it does nothing, at any index.
+/// - `Truncate` lowers the next index to `from`, but not below the first index, and never raises it.
+/// - `Discard` raises both indices to at least `upto + 1`, even if `upto` is beyond the last entry.
+///
+/// For example, take a log with the entries 5 and 6. After `Truncate { from: 0 }`, the next append is at 5.
+/// After `Discard { upto: 20 }` instead, it is at 21. Raft relies on both rules for its snapshots.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
@@ -69,7 +81,7 @@ pub enum Record<V, E> {
     Append {
         /// The log.
         log: LogId,
-        /// The index of the first new entry: the last index plus 1, or any index if the log was never written.
+        /// The index of the first new entry: the log's next index, or any index if the log was never written.
         index: u64,
         /// The entries, at consecutive indices.
         entries: Run<E>,
@@ -330,7 +342,7 @@ impl core::error::Error for ApplyError {}
 /// Durable state in memory. It is the reference for the meaning of [`Record`]s, and the disk of simulations and
 /// tests.
 ///
-/// A log that was written once keeps its next index, even while it has no entries.
+/// [`Record`](Record#the-indices-of-a-log) states at which index a log continues after it was emptied.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
@@ -354,7 +366,7 @@ impl<V, E> Default for Image<V, E> {
 }
 
 impl<V, E: Clone> Image<V, E> {
-    /// Applies one record.
+    /// Applies one record, by the rules of [`Record`].
     ///
     /// # Errors
     /// [`ApplyError`]. The image is then unchanged.

@@ -9,6 +9,13 @@ type Batch = Vec<Record<String, String>>;
 
 const IDS: [u8; 4] = [0, 1, 2, u8::MAX];
 
+/// The rules that decide at which index a store must accept an append. They are easy to get wrong, and a
+/// store that does so fails only at a later append, so the message about a rejected append includes them.
+const INDEX_RULES: &str = "A log that was never written accepts an append at any index, and ignores `Truncate` \
+    and `Discard`. Any other log has a first and a next index, even without entries. `Truncate` lowers the next \
+    index to `from`, but not below the first index. `Discard` raises both to at least `upto + 1`. An append \
+    without entries does nothing, at any index";
+
 /// Checks that an implementation of [`Store`] has the semantics of [`Image`], also after it is opened again.
 ///
 /// `create` returns a new, empty store. `reopen` closes a store, and opens its data again. The suite covers cells, appends,
@@ -29,7 +36,12 @@ pub fn check_store<S: Store<String, String>>(mut create: impl FnMut() -> S, mut 
         compare(&store, &image, "a new store");
         for (number, batch) in batches.into_iter().enumerate() {
             let case = format!("{case}, batch {number}");
-            store.write(&batch).unwrap_or_else(|error| panic!("{case}: a valid batch is rejected: {error}"));
+            if let Err(error) = store.write(&batch) {
+                let appends = batch.iter().any(|record| matches!(record, Record::Append { .. }));
+                let rules =
+                    if appends { format!("\nThe rules for indices: {INDEX_RULES}.") } else { String::new() };
+                panic!("{case}: a valid batch is rejected: {error}{rules}");
+            }
             batch.into_iter().for_each(|record| image.apply(record).expect("the cases are valid"));
             compare(&store, &image, &case);
             store = reopen(store);
@@ -74,7 +86,7 @@ fn cases() -> Vec<(String, Vec<Batch>)> {
                 vec![vec![append(log, 1, 5), truncate(4), append(log, 4, 3)], vec![truncate(9), truncate(6)]],
             ),
             (
-                "an emptied log retains its index",
+                "a truncation of all entries",
                 vec![vec![append(log, 5, 2)], vec![truncate(0)], vec![append(log, 5, 1)]],
             ),
             (

@@ -18,6 +18,8 @@ enum Bug {
     HasShortKeys,
     ScansOnePage,
     DiscardsOnePage,
+    KeepsIndexAfterTruncate,
+    KeepsIndexAfterDiscard,
     ClearsBuffer,
     LoadsPastRange,
     LoadsNothing,
@@ -27,6 +29,25 @@ enum Bug {
 struct Broken {
     inner: MemoryStore<String, String>,
     bug: Bug,
+}
+
+impl Broken {
+    /// Writes `record`, but leaves the next index unchanged if the record empties its log.
+    fn write_keeping_index(&mut self, mut record: Record<String, String>) -> Result<(), StoreError> {
+        if let Record::Truncate { log, .. } | Record::Discard { log, .. } = record
+            && let Some((last, _)) = self.inner.last_entry(log).unwrap()
+        {
+            let is_affected = match record {
+                Record::Truncate { from: 0, .. } => self.bug == Bug::KeepsIndexAfterTruncate,
+                Record::Discard { upto, .. } => self.bug == Bug::KeepsIndexAfterDiscard && upto > last,
+                _ => false,
+            };
+            if is_affected {
+                record = Record::Discard { log, upto: last };
+            }
+        }
+        self.inner.write(&[record])
+    }
 }
 
 impl DurableState<String, String> for Broken {
@@ -65,6 +86,9 @@ impl Store<String, String> for Broken {
     fn write(&mut self, records: &[Record<String, String>]) -> Result<(), StoreError> {
         if self.bug == Bug::ContinuesAfterError {
             self.inner = self.inner.reopen();
+        }
+        if matches!(self.bug, Bug::KeepsIndexAfterTruncate | Bug::KeepsIndexAfterDiscard) {
+            return records.iter().try_for_each(|record| self.write_keeping_index(record.clone()));
         }
         let mut records = records.to_vec();
         if let (Bug::DiscardsOnePage, Some(Record::Discard { log, upto })) = (self.bug, records.last_mut()) {
@@ -107,6 +131,8 @@ fn each_rule_detects_a_broken_store() {
         (Bug::ScansOnePage, "a long log, batch 0: a visit of"),
         (Bug::HasShortKeys, "a long log, batch 0: a visit of"),
         (Bug::DiscardsOnePage, "a long log, batch 2: a visit of"),
+        (Bug::KeepsIndexAfterTruncate, "`Truncate` lowers the next index to `from`"),
+        (Bug::KeepsIndexAfterDiscard, "`Discard` raises both to at least `upto + 1`"),
         (Bug::ClearsBuffer, "must only append"),
         (Bug::LoadsPastRange, "returns other entries"),
         (Bug::LoadsNothing, "must return the first entry"),
