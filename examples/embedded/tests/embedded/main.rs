@@ -1,0 +1,14 @@
+//! The tests of the example: its store and its loop against the library's suites, and whole clusters of
+//! processes.
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "the program runs on real threads, sockets and files"
+)]
+
+mod cluster;
+mod conformance;
+mod disk_faults;
+mod faulty_store;
+mod processes;
+mod store;
