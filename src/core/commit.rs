@@ -56,13 +56,24 @@
 //! reminders.
 //!
 //! # What the application must do
-//! A participant's application [prepares](participant::Notice::Prepare), carries out each *instruction* (a
-//! notice to commit or abort), and [confirms](participant::Request::Done) it. Instructions are delivered at
-//! least once: after a crash, the unconfirmed ones are delivered again. The application can detect duplicates
-//! by the [`TxId`]. Alternatively, it stores the *position* of each instruction (an ascending sequence
-//! number) together with the result, and passes the last position to recovery. After a crash, the application
-//! must [ask](participant::Request::QueryOutcome) about every transaction that it finds prepared, because by
-//! default the participant has no record of a transaction before its vote.
+//! If you run a [`Participant`] in an event loop of your own, these are its application's duties.
+//! [`docs/embed/event-loop.md`] has a program that follows them.
+//!
+//! 1. **Answer each [`Prepare`](participant::Notice::Prepare).** Vote yes only once the work can survive a
+//!    crash. After a restart, a prepare may arrive again for work that is already prepared.
+//! 2. **Carry out each *instruction*** (a notice to commit or abort) durably, and then
+//!    [confirm](participant::Request::Done) it. After a crash, the unconfirmed instructions are delivered
+//!    again, so detect duplicates by the [`TxId`]. Alternatively, store the *position* of each instruction (an
+//!    ascending sequence number) together with the result, and pass the last position to recovery.
+//! 3. **After each start, send [`QueryOutcome`](participant::Request::QueryOutcome) for every transaction
+//!    that you find prepared.** By default the participant has no record of a transaction before its vote is
+//!    durable. If it crashed before that, no notice may ever name the transaction, and its locks would stay.
+//! 4. **Undo the prepared work when a request is refused** with
+//!    [`NoVoteWanted`](participant::Refusal::NoVoteWanted) or
+//!    [`AlreadyFinished`](participant::Refusal::AlreadyFinished). The latter is how the query in duty 3
+//!    reports a transaction of which the participant has no record.
+//! 5. **Report `InDoubt`, `WrittenOff` and `HeuristicDamage` to an operator.** Confirm the last of these
+//!    with `Done` once it has been handled.
 //!
 //! # Example: a transfer between two accounts
 //! ```
@@ -124,6 +135,7 @@
 //! # }
 //! ```
 //!
+//! [`docs/embed/event-loop.md`]: ../../quorate/manual/event_loop/index.html
 //! [`docs/guides/transactions.md`]: ../../quorate/manual/transactions/index.html
 
 // | file | concern | source |

@@ -38,21 +38,19 @@
 //! ```
 //!
 //! # A database on bare Raft
-//! A node cannot run the state on disk of `quorate::driver`. If you apply the entries of `Raft` to a database yourself, you have these duties:
+//! A node cannot run the state on disk of `quorate::driver`. If you apply the entries of `Raft` to a database yourself, you have the
+//! duties in the section "Bare Raft" of [`docs/embed/event-loop.md`], and also these:
 //!
-//! 1. **Confirm a write by its term.** Another leader may commit another entry at the index that `Accepted` has named.
-//! 2. **Delay each read** until the database has applied the index of its `ReadReady`.
-//! 3. **Store the applied index in the transaction of its commands.** Otherwise a crash skips or repeats some.
-//! 4. **Classify each error.** A violated constraint occurs at all nodes, and is a result. A failed disk must stop its node.
-//! 5. **Compact the log with an empty snapshot**, since the data are in the database already.
-//! 6. **Sync the database before that snapshot.** After a power cut, the log could not supply the lost entries.
-//! 7. **Serve copies of the database over a connection of your own.** The empty snapshot gives a follower no data.
-//! 8. **After `Restore`, find a peer whose copy has reached the snapshot's index.** An older copy leaves a gap.
-//! 9. **Install the copy in one atomic step**, such as the rename of a synced directory.
-//! 10. **Store a second index for `recover`.** A copy may be ahead of the node's log, and `recover` refuses an index beyond that log. Skip the
-//!     entries up to the copy's own index.
-//! 11. **Send `Restored` from another thread than the one that takes notices.** The driver refuses requests while too many notices wait.
-//! 12. **Fail the waiting writes that a snapshot covers.** Their entries are never delivered, so their outcome is unknown.
+//! 1. **Store the applied index in the transaction of its commands.** Otherwise a crash skips or repeats some.
+//! 2. **Classify each error.** A violated constraint occurs at all nodes, and is a result. A failed disk must stop its node.
+//! 3. **Compact the log with an empty snapshot**, since the data are in the database already.
+//! 4. **Sync the database before that snapshot.** After a power cut, the log could not supply the lost entries.
+//! 5. **Serve copies of the database over a connection of your own.** The empty snapshot gives a follower no data.
+//! 6. **After `Restore`, find a peer whose copy has reached the snapshot's index.** An older copy leaves a gap.
+//! 7. **Install the copy in one atomic step**, such as the rename of a synced directory.
+//! 8. **Store a second index for `recover`.** A copy may be ahead of the node's log, and `recover` refuses an index beyond that log. Skip the
+//!    entries up to the copy's own index.
+//! 9. **Send `Restored` from another thread than the one that takes notices.** The driver refuses requests while too many notices wait.
 //!
 //! One risk remains. The leader counts a follower as caught up once it has the empty snapshot. So promote a new member only after its copy has arrived.
 //!

@@ -9,6 +9,8 @@
 //! 2. Send [`Request::Propose`] to the leader.
 //! 3. At every node, apply the entries of each [`Notice::Committed`], in order.
 //!
+//! The section "Bare Raft" of [`docs/embed/event-loop.md`] lists all duties of the application.
+//!
 //! | further types | purpose |
 //! |---|---|
 //! | [`MemberChange`], [`Membership`] | add, replace and remove nodes |

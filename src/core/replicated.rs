@@ -10,7 +10,8 @@
 //! # Start here
 //! Implement [`StateMachine`], and read [`Error`] to learn when a write may be repeated. With `driver::service`, that is all that you
 //! need from this module. In an event loop of your own, run a [`Replica`] with a [`Config`]: pass it each [`Request`], and answer your
-//! clients from its [`Notice`]s.
+//! clients from its [`Notice`]s. The section "A replicated service" of [`docs/embed/event-loop.md`] lists the
+//! duties of such a loop.
 //!
 //! | further items | purpose |
 //! |---|---|
@@ -169,6 +170,7 @@
 //! Answers and forwarded commands do not wait for an fsync. An answer depends only on committed entries,
 //! which a majority has on disk already, and a forwarded command promises nothing about the sender's disk.
 //!
+//! [`docs/embed/event-loop.md`]: ../../quorate/manual/event_loop/index.html
 //! [`docs/guides/service.md`]: ../../quorate/manual/service/index.html
 
 // | file | concern |

@@ -130,7 +130,9 @@ pub enum Request<C> {
 #[non_exhaustive]
 pub enum Notice<C> {
     /// The proposal `id` is in the log, but not committed yet. It is committed once [`Notice::Committed`] has
-    /// an entry of this term at this index. If another term is committed at that index, the proposal is lost.
+    /// an entry of this term at this index. It is lost if another term is committed at that index, or a later
+    /// term at an earlier index. Check for both, because a new leader's log may be shorter, and then nothing
+    /// is committed at this index while the cluster is idle.
     Accepted {
         /// The request.
         id: RequestId,

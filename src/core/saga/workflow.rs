@@ -23,8 +23,16 @@
 //! - **A step whose result cannot be stored is stuck at once**, and is not called again: see [`Returned::Unstorable`].
 //!
 //! # Duties of the application
-//! 1. Put the wall-clock time into each [`Request`]. Answer [`Notice::TimeWanted`] with [`Command::Tick`].
-//! 2. Answer each [`Notice::Call`], at the latest after the timeout of its step, then with [`Returned::Failed`].
+//! 1. **Give [`Config::new`] a new random nonce at each start.**
+//! 2. **Put the wall-clock time into each [`Request`]**, and answer [`Notice::TimeWanted`] with
+//!    [`Command::Tick`].
+//! 3. **Answer each [`Notice::Call`], and time the call yourself.** Once the timeout in the
+//!    [policy](PlanStep::policy) of its step has passed, answer with [`Returned::Failed`]. The engine never
+//!    times out a call, so an unanswered one keeps its saga open, even beyond the saga's deadline.
+//! 4. **Pass [`Call::call_key`] to the service that you call**, so that it can detect duplicates. A call is
+//!    repeated after a failure or a restart, although it may have had its effect.
+//! 5. **After each start, ask for the sagas that you are waiting for**, with [`Command::Get`] or
+//!    [`Command::List`]. A crash can lose a [`Notice::Settled`], and it is not repeated.
 //!
 //! ```
 //! use quorate::id::{ClusterId, NodeId, RequestId};
