@@ -87,8 +87,9 @@
 //! 2. **Once writes are slow, it limits the writes in flight to the number that have recently succeeded.** A
 //!    write is slow once it has taken a third of [`request_timeout`](Config::request_timeout). After a write
 //!    has timed out, the limit stays for another timeout, and until a probe shows that the log has passed
-//!    that write. Further writes queue at the node, and those that have waited long go last. If they time out
-//!    in the queue, they fail as [`Error::NotApplied`], unless their caller has numbered them.
+//!    that write. Further writes queue at the node, in order of arrival. After a timeout, or while more are
+//!    pending than one timeout can serve, those that have waited long go last. If they time out in the queue,
+//!    they fail as [`Error::NotApplied`], unless their caller has numbered them.
 //!    [Renewals](StateMachine::is_keep_alive) skip the queue.
 //!
 //! These rules have limits:

@@ -16,14 +16,14 @@
 //! - The window counts the successes of the last two fifths, so an admitted request takes about that long.
 //!   The rest is a margin: at a slow disk, a write first waits for the batch before it, and may take twice as
 //!   long.
-//! - The queue is first in, first out only for requests younger than a fifth. Older ones go last, because in
-//!   strict order every request would be sent just before its deadline.
+//! - The queue is first in, first out as long as no request times out. For one timeout after that, requests
+//!   older than a fifth go last, because in strict order each would be sent just before its deadline.
+//!   Reordering any earlier would starve requests that can still finish in time.
 //!
 //! This module has only the arithmetic. Each protocol keeps its own queue, and counts what it has in flight.
 //! It also runs a periodic timer, and calls [`Window::end_interval`] at each expiry. All times are counted in
-//! those intervals, so a clock that jumps changes nothing. The timer must run while requests are open or the
-//! window [is limiting](Window::is_limiting). When it stops, the protocol must reset the window, because
-//! nothing would age the successes any more.
+//! those intervals, so a clock that jumps changes nothing. When the timer stops, the protocol must reset the
+//! window, because nothing would age the successes any more.
 
 use alloc::collections::VecDeque;
 use core::mem::take;
@@ -55,6 +55,12 @@ impl Window {
         self.intervals_left > 0
     }
 
+    /// Whether a request has timed out within the last timeout. Nothing else extends the limit beyond the
+    /// present interval.
+    pub(crate) const fn has_timed_out(&self) -> bool {
+        self.intervals_left > 1
+    }
+
     /// Makes the limit apply at least until the end of the present interval.
     #[cfg(all(feature = "raft", feature = "wire"))]
     pub(crate) fn start_limiting(&mut self) {
@@ -84,10 +90,18 @@ impl Window {
     }
 
     /// The rank in the queue for a request that is `age` intervals old. Lower ranks go first, and equal ones
-    /// in order of arrival. Young requests all have rank 0. Among the others, the oldest goes last.
-    #[allow(clippy::unused_self, reason = "the order of the queue is the window's decision")]
+    /// in order of arrival. All requests have rank 0, except for old ones after a recent timeout.
     pub(crate) fn rank(&self, age: u32, timing: Timing) -> u32 {
-        age.saturating_sub(timing.intervals(timing.timeout / 5))
+        if self.has_timed_out() { timing.rank_by_age(age) } else { 0 }
+    }
+
+    /// Whether the `open` requests are more than a whole timeout can serve at the recent throughput, so that
+    /// some of them will time out in any order.
+    #[cfg(all(feature = "raft", feature = "wire"))]
+    pub(crate) const fn is_swamped(&self, open: Load) -> bool {
+        // `proven` covers two fifths of the timeout.
+        open.requests > self.proven.requests.saturating_mul(5) / 2
+            && open.bytes >= self.proven.bytes.saturating_mul(5) / 2
     }
 
     /// Called at each expiry of the timer. `longest_wait` is the number of whole intervals that the oldest
@@ -122,6 +136,11 @@ pub(crate) struct Timing {
 }
 
 impl Timing {
+    /// The rank in a queue that is reordered. Young requests have rank 0, and the oldest goes last.
+    pub(crate) fn rank_by_age(self, age: u32) -> u32 {
+        age.saturating_sub(self.intervals(self.timeout / 5))
+    }
+
     /// The whole intervals in `time`.
     pub(crate) fn intervals(self, time: Duration) -> u32 {
         let count = time.as_nanos().checked_div(self.interval.as_nanos());

@@ -69,7 +69,12 @@ impl Watch {
         status.pending = replica.pending_steps();
         status.level = replica.level().into();
         health.stalled_after = PULSE.saturating_add(raft.config().disk_timeout);
-        let loads = Loads { chunks: replica.applier.restored_chunks(), pages: None, awaits_fence: false };
+        let loads = Loads {
+            chunks: replica.applier.restored_chunks(),
+            pages: None,
+            awaits_fence: false,
+            max_backlog: Duration::ZERO,
+        };
         self.publish_raft(raft, loads, now, health);
     }
 }

@@ -94,6 +94,11 @@ impl<S: Application> Replica<S> {
     pub(super) fn on_clock_timeout(&mut self, cx: &mut impl Context<Self>) {
         self.set_clock_timer(cx);
         self.acknowledge_own_session(cx);
+        // A session keeps the leader appending entries until it expires, even after the last deadline has
+        // passed. So we open ours in advance only where clients have sessions anyway.
+        if self.sessions().next().is_some() {
+            self.prepare_for_keep_alive(cx);
+        }
         self.continue_catching_up(cx);
         self.on_quota_interval(cx);
         self.on_repair_interval(cx);

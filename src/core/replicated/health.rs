@@ -109,7 +109,11 @@ pub enum Condition {
     /// It reaches its leader, and has applied what was committed a moment ago, as far as the leader's appends have told it. The replica of a
     /// service also has all that was committed before its start. One of sagas or transactions may still lack the first append after its start.
     ///
-    /// Behind a saturated link those appends arrive late. A follower can then be ready while it lags, and while its reads time out.
+    /// Under load, a replica of a service stays ready while the committed entries in its log wait for up to
+    /// [`request_timeout`](super::Config::request_timeout) to be applied. After a restart, a partition or a
+    /// snapshot, that holds only once it has applied what it missed.
+    ///
+    /// Behind a saturated link the leader's appends arrive late. A follower can then be ready while it lags, and while its reads time out.
     /// The leader's health shows that [lag](MemberHealth::lag). After a partition or a snapshot, a follower can be ready from its
     /// leader's first heartbeat until the first append, which takes about a round trip.
     Ready,

@@ -38,6 +38,9 @@ pub struct Watch {
     /// When we last rejoined the cluster: we found a leader after a long time without one, or were receiving
     /// or loading a snapshot.
     returned: Option<Time>,
+    /// The first commit index that we have learned from a leader since we started or were last out of touch.
+    /// Until we have applied it, we are catching up, and not just working through a backlog.
+    missed: Option<Index>,
     /// The members whose latest reply to a heartbeat was not admitted: it came from another store or cluster.
     strangers: BTreeSet<NodeId>,
     /// The voters that have refused to record this node's store.
@@ -59,6 +62,9 @@ pub(crate) struct Loads {
     /// Whether it has yet to apply a read index obtained since it started. A heartbeat names no commit index
     /// beyond its receiver's log, so only such a read shows what a restarted node has missed.
     pub(crate) awaits_fence: bool,
+    /// How long committed entries may wait to be applied while the replica stays ready, if that is longer
+    /// than the usual patience. Under load all replicas have such a backlog, although they answer in time.
+    pub(crate) max_backlog: Duration,
 }
 
 impl Watch {
@@ -140,10 +146,14 @@ impl Watch {
         // only later, in the step, so we must filter them here.
         let is_foreign = message.is_some_and(|it| raft.is_for_other_store(it));
         if raft.leader() == Some(from) && !is_foreign {
+            if self.contact.is_some_and(|(_, at)| now.since(at) > patience(raft)) {
+                self.missed = None;
+            }
             self.contact = Some((from, now));
             match message {
                 Some(raft::Message::AppendEntries { commit, .. }) => {
                     self.commit = self.commit.max(*commit);
+                    self.missed.get_or_insert(self.commit);
                     self.is_commit_hidden = false;
                 }
                 Some(raft::Message::Heartbeat { acknowledged, .. }) => {
@@ -163,6 +173,7 @@ impl Watch {
             chunks: replica.applier.restored_chunks(),
             pages: replica.fetched_pages(),
             awaits_fence: !replica.is_past_fence(),
+            max_backlog: replica.config().request_timeout,
         };
         self.publish_raft(raft, loads, now, health);
         if replica.is_outgrown() && health.condition != Condition::Removed {
@@ -197,7 +208,7 @@ impl Watch {
         health.commit = self.commit;
         health.last = raft.last().index;
         self.follow_return(raft, loads, now);
-        self.follow_goal(raft, health.status.applied, now);
+        self.follow_goal(raft, health.status.applied, loads.max_backlog, now);
         health.condition = self.condition(raft, loads, health.status.applied.index);
         health.cluster_identity = raft.cluster_identity();
         let members = raft.membership().members().iter().enumerate();
@@ -254,9 +265,21 @@ impl Watch {
         } else if self.alone_since.take().is_some_and(|since| now.since(since) > patience(raft)) {
             self.returned = Some(now);
         }
+        if self.returned == Some(now) {
+            self.missed = None;
+        }
+        if raft.is_leader() {
+            self.missed.get_or_insert(self.commit);
+        }
     }
 
-    fn follow_goal<C: Payload>(&mut self, raft: &Raft<C>, applied: raft::Position, now: Time) {
+    fn follow_goal<C: Payload>(
+        &mut self,
+        raft: &Raft<C>,
+        applied: raft::Position,
+        max_backlog: Duration,
+        now: Time,
+    ) {
         let Some((goal, since)) = self.goal else {
             return self.goal = raft.leader().map(|_| (self.commit, now));
         };
@@ -264,7 +287,12 @@ impl Watch {
         // lacks committed entries, those may be very old, so we are not current.
         let has_just_returned = self.returned.is_some_and(|at| now.since(at) <= patience(raft));
         let lacks_old_entries = has_just_returned && self.commit > raft.last().index;
-        let is_recent = now.since(since) <= patience(raft) && !lacks_old_entries;
+        // A backlog of entries to apply gets a longer grace period, because it affects all nodes alike, and a
+        // load balancer would drop the whole cluster. That does not hold for entries that we have not
+        // received, or that were committed while we were away.
+        let is_backlog = goal <= raft.last().index && self.missed.is_some_and(|it| it <= applied.index);
+        let grace = if is_backlog { patience(raft).max(max_backlog) } else { patience(raft) };
+        let is_recent = now.since(since) <= grace && !lacks_old_entries;
         // Before an entry of the current term is committed, the commit index may be far too low.
         let knows_commit = applied.term == raft.term() && (raft.is_leader() || !self.is_commit_hidden);
         if applied.index >= goal && knows_commit {

@@ -67,6 +67,21 @@ fn a_queued_retry_is_answered_from_its_session() {
     assert_eq!(bench.result(bench.follower), Ok(4));
 }
 
+/// A renewal that had to open the session first would wait for the backlog of the log twice.
+#[test]
+fn a_follower_opens_its_session_before_its_first_renewal() {
+    let mut bench = Bench::new(|_| {});
+    bench.open(bench.leader);
+    bench.wait(3);
+    assert_eq!(bench.cluster.machine(bench.leader).status().sessions, 1, "the state has no deadline");
+    let lease = Item::Lease { left: Duration::from_secs(20), is_started: false };
+    bench.write(bench.leader, lease).unwrap();
+    bench.wait(5);
+    assert_eq!(bench.cluster.machine(bench.leader).status().sessions, 3, "one more for each follower");
+    submit(&mut bench, item(), None);
+    assert_eq!(commands(bench.cluster.network.iter()), [item()]);
+}
+
 #[test]
 fn a_new_term_repeats_a_write_at_once() {
     let mut bench = with_open_session();

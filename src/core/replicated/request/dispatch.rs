@@ -252,10 +252,11 @@ impl<S: Application> Replica<S> {
         }
     }
 
-    /// Opens a follower's own session in advance, if the state has a deadline such as a lease. This is called
-    /// when writes are slow. A renewal that had to open the session first would wait for the log's backlog
-    /// twice, and might come too late.
-    pub(super) fn prepare_for_keep_alive(&mut self, cx: &mut impl Context<Self>) {
+    /// Opens a follower's own session in advance, if the state has a deadline such as a lease. A renewal that
+    /// had to open the session first would wait for the log's backlog twice, and might come too late. The
+    /// backlog may come from other nodes, so we call this in each clock interval, and not only when our own
+    /// writes are slow.
+    pub(in crate::replicated) fn prepare_for_keep_alive(&mut self, cx: &mut impl Context<Self>) {
         let has_deadline = !self.state().is_copying_snapshot() && self.state().next_deadline().is_some();
         if has_deadline && !self.raft().is_leader() {
             self.open_own_session(cx);

@@ -79,7 +79,12 @@ impl Window {
 impl<S: Application> Replica<S> {
     /// What a queued write of this age waits for.
     pub(super) fn place_in_queue(&self, age: u32) -> Wait {
-        Wait::Window(self.window.limit.rank(age, timing(&self.config)))
+        let timing = timing(&self.config);
+        let open = Load { requests: self.pending.len(), bytes: self.pending.bytes() };
+        // If timeouts are unavoidable, don't wait for the first one. By then every write in flight would be
+        // close to its deadline, and would time out too.
+        let is_swamped = self.window.limit.is_swamped(open);
+        Wait::Window(if is_swamped { timing.rank_by_age(age) } else { self.window.limit.rank(age, timing) })
     }
 
     /// The next queued write, if the window has capacity for it.

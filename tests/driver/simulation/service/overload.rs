@@ -3,7 +3,7 @@
 use quorate::driver::service::Service;
 use quorate::raft::Index;
 use quorate::replicated::{Cause, Error, StateMachine};
-use quorate::testing::simulation::{Fault, Simulation};
+use quorate::testing::simulation::{Fault, Sim, SimNode, Simulation};
 
 use super::fixture::{Counter, MILLISECOND, SECOND, SLOW, SLOW_TIME, elected, health, scripted};
 use crate::bursts::{COMMAND_BYTES, Excess, OVERLOADED, assert_recovery};
@@ -15,6 +15,79 @@ fn workload_with_a_burst() {
     Simulation::new(0..12).must_reach([OVERLOADED]).run(async |sim| {
         let write = |service: &Service<Sink>| service.write("x".repeat(COMMAND_BYTES));
         assert_recovery(sim, &sim.service(3), Excess::Refused, write).await;
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
+fn workload_with_a_backlog() {
+    Simulation::new(0..8).default_limits().run(async |sim| {
+        let nodes = elected(sim, &sim.service(3)).await;
+        let importer = sim.pick(&[0, 1]);
+        let pending = sim.pick(&[75, 125, 200]);
+        assert_ready_during_import(sim, &nodes, &nodes[importer], pending).await;
+    });
+}
+
+/// Each write waits for 4.5 s of its 5 s, so it would time out if younger ones overtook it.
+#[test]
+fn a_bounded_import_fails_no_write_and_no_node() {
+    scripted(async |sim| {
+        let nodes = elected(sim, &sim.service(3)).await;
+        assert_ready_during_import(sim, &nodes, &nodes[0], 225).await;
+    });
+}
+
+/// Keeps `pending` slow writes open at `importer`. All must succeed, and all nodes must stay ready.
+async fn assert_ready_during_import(
+    sim: Sim,
+    nodes: &[SimNode<Service<Counter>>],
+    importer: &SimNode<Service<Counter>>,
+    pending: usize,
+) {
+    const ROUNDS: u32 = 4;
+
+    let import = async |service: &Service<Counter>| {
+        let caller = async |_| {
+            for _ in 0..ROUNDS {
+                service.write(SLOW).await.unwrap();
+            }
+        };
+        sim.concurrently(pending, caller).await;
+    };
+    let end = sim.now() + SLOW_TIME * ROUNDS * u32::try_from(pending).unwrap();
+    let probe = async || {
+        while sim.now() < end {
+            for node in nodes {
+                let health = health(node).await;
+                assert!(health.is_ready(), "{health}");
+            }
+            sim.sleep(SECOND / 4).await;
+        }
+    };
+    super::both(sim, async || importer.call(&import).await.unwrap(), probe).await;
+}
+
+/// The follower receives what it has missed immediately, but takes 4 s to apply it.
+#[test]
+fn a_returning_node_is_unready_while_it_applies() {
+    scripted(async |sim| {
+        let [leader, follower, _] = elected(sim, &sim.service::<Counter>(3)).await;
+        sim.inject(Fault::Isolate(follower.host()));
+        let import = async |service: &Service<Counter>| {
+            sim.concurrently(200, async |_| service.write(SLOW).await.unwrap()).await;
+        };
+        leader.call(import).await.unwrap();
+        let missed = health(&leader).await.commit;
+        sim.heal_all();
+        while health(&follower).await.commit < missed {
+            sim.sleep(20 * MILLISECOND).await;
+        }
+        sim.sleep(2 * SECOND).await;
+        let report = health(&follower).await;
+        assert!(report.status.applied.index < missed && !report.is_ready(), "{report}");
+        sim.sleep(3 * SECOND).await;
+        assert!(health(&follower).await.is_ready());
     });
 }
 

@@ -151,8 +151,13 @@ impl Monitor {
                     "a ready node has all entries before its start"
                 );
                 self.has_been_ready = true;
+                // Only entries that are in the log may wait for a whole `request_timeout`.
+                let has_backlog = raft.last().index > replica.applied();
+                let backlog = if has_backlog { replica.config().request_timeout } else { Duration::ZERO };
+                let longest = patience(raft).max(replica.config().request_timeout);
+                let limit = longest + patience(raft).max(backlog);
                 // One period to reach a goal, and another one for the next goal.
-                let is_recent = |(_, since): &(Index, Time)| now.since(*since) <= patience(raft) * 2;
+                let is_recent = |(_, since): &(Index, Time)| now.since(*since) <= limit;
                 own.is_some() && self.has_been_current && self.unapplied.front().is_none_or(is_recent)
             }
             Condition::CatchingUp(shown) => {
