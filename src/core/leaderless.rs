@@ -22,6 +22,23 @@
 //!
 //! An older copy of a disk has the id of the original, and is not detected. Never restore one: rebuild an empty store.
 //!
+//! # Overload
+//! A member that is offered more than its links carry serves most of that capacity, and fails the rest. Once
+//! operations are slow, it limits those in flight to the number that have recently succeeded. A read is slow
+//! after a third of [`Config::timeout`], and a write after two thirds. Further operations queue at the
+//! member. If they time out there, they fail with [`Error::NoQuorum`], and have no effect. After a timeout,
+//! those that have waited long go last, so operations that are open at the same time may take effect in any
+//! order.
+//!
+//! These rules have limits:
+//!
+//! - Until an operation is slow, all are sent immediately. Only [`Config::max_operations`] bounds a sudden
+//!   batch, and later operations wait behind it on the links.
+//! - A member cannot tell high latency from a long queue. Suppose that even a single read takes two fifths of
+//!   the timeout, or a single write half of it, as with fsyncs of 600 ms. Then the limit can stay below a
+//!   load that the cluster could serve, until that load falls. Raise the timeout to three times such a
+//!   duration.
+//!
 //! # Example
 //! ```
 //! use quorate::durable::{Image, Recover};
@@ -47,6 +64,7 @@
 // |---|---|
 // | `backlog.rs` | backpressure for a slow disk |
 // | `config.rs` | members, quorums, limits |
+// | `flow.rs` | under overload, operations wait at their coordinator, and duplicates are limited |
 // | `message.rs` | messages and records |
 // | `request.rs` | requests, notices, errors |
 // | `operations.rs` | the two phases of reads and writes; read repair |
@@ -57,6 +75,7 @@
 
 mod backlog;
 mod config;
+mod flow;
 mod message;
 mod operations;
 mod pace;
@@ -77,6 +96,7 @@ use crate::machine::{Context, InnerContext, Input, InputOf, Machine};
 use crate::quorum::SlotSet;
 use crate::time::Delay;
 use backlog::{Backlog, waiting_bytes};
+use flow::{Flow, ProbeNumber};
 use operations::{Intent, Operation};
 use stores::Joining;
 use table::Table;
@@ -106,6 +126,8 @@ pub struct Registers<K, V> {
     /// The operations in progress that this node coordinates, by sequence number.
     operations: BTreeMap<u64, Operation<K, V>>,
     next_sequence: u64,
+    next_probe: ProbeNumber,
+    flow: Flow,
     is_timer_set: bool,
     backlog: Backlog,
 }
@@ -171,6 +193,10 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
             }
             Input::Request(Request::Delete { id, key }) => self.begin(id, key, Intent::Write(None), cx),
             Input::Request(Request::Rebuild) => self.rebuild(cx),
+        }
+        self.start_queued(cx);
+        if self.operations.is_empty() {
+            self.flow = Flow::default();
         }
         let needs_timer = !self.counts() || !self.operations.is_empty();
         match (core::mem::replace(&mut self.is_timer_set, needs_timer), needs_timer) {
@@ -347,6 +373,8 @@ impl<K: Payload + Ord, V: Payload> Recover for Registers<K, V> {
             table,
             operations: BTreeMap::new(),
             next_sequence: 0,
+            next_probe: ProbeNumber::FIRST,
+            flow: Flow::default(),
             is_timer_set: false,
             backlog: Backlog::default(),
         })

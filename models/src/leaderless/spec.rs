@@ -23,6 +23,8 @@ pub(super) type Node = Registers<u8, u64>;
 
 /// The distance between the ids of a node's successive stores: more than it has runs.
 const NEXT_STORE: u64 = 1 << 32;
+/// The sequence numbers from this one on belong to probes for lost messages.
+const FIRST_PROBE: u64 = 1 << 63;
 
 /// What a request does to its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -241,9 +243,10 @@ impl Environment<Self> for LeaderlessSpec {
 }
 
 impl ReductionClaims<Self> for LeaderlessSpec {
-    /// These replies follow their requests, so an operation that is not open has ended.
+    /// These replies follow their requests, so an operation that is not open has ended. The answer to a probe
+    /// belongs to no operation, and may cause a retransmission.
     fn is_without_effect(&self, receiver: &Frozen<Self>, _: NodeId, message: &Message<u8, u64>) -> bool {
-        matches!(message.body, Body::Tag { id, .. } | Body::Written { id } if !receiver.machine.is_open(id))
+        matches!(message.body, Body::Tag { id, .. } | Body::Written { id } if id.sequence < FIRST_PROBE && !receiver.machine.is_open(id))
     }
 
     fn faults_are_invisible(&self) -> bool {

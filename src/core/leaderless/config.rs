@@ -76,8 +76,13 @@ pub struct Config {
     pub log_slack_bytes: u64,
     /// Unanswered messages are repeated after this time, then ever more rarely. Each MiB in open operations delays the first
     /// repetition by this time, until half of the timeout has passed. Default: 100 ms.
+    ///
+    /// Once 16 KiB have been retransmitted, the node first checks with a small request that a message was
+    /// lost and is not just slow. That adds a round trip, and keeps duplicates from filling the links.
     pub retry_interval: Duration,
     /// An operation without a quorum fails after this time, with `NoQuorum`, `NotCounting`, or for a write `InDoubt`. Default: 5 s.
+    ///
+    /// The time includes any wait in this node's queue under [overload](super#overload).
     pub timeout: Duration,
 }
 

@@ -7,15 +7,17 @@
 
 use alloc::vec::Vec;
 
+use super::flow::ProbeNumber;
 use super::table::{entry_bytes, size_bytes};
 use super::{Body, Consistency, Error, Message, Notice, OperationId, Registers, Tag, Version};
 use crate::Payload;
 use crate::id::RequestId;
 use crate::machine::Context;
 use crate::quorum::SlotSet;
+use crate::window::Load;
 
-/// How many bytes of open operations we expect the members to get through in one retry interval. `retry` uses
-/// this to tell a slow reply from a lost one.
+/// How many bytes of open operations we expect the members to get through in one retry interval. `retry`
+/// delays retransmissions accordingly.
 const BYTES_PER_INTERVAL: u64 = 1 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -27,6 +29,8 @@ pub(super) enum Intent<V> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Phase {
+    /// Nothing has been sent yet: the operation waits in a queue (see `flow.rs`).
+    Queued,
     /// The first phase, which waits for replies from a read quorum.
     Query,
     /// The second phase, which waits until a write quorum has the version. A write has its final tag by now.
@@ -36,8 +40,8 @@ enum Phase {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Operation<K, V> {
     request: RequestId,
-    key: K,
-    is_read: bool,
+    pub(super) key: K,
+    pub(super) is_read: bool,
     phase: Phase,
     /// For a read, the newest version seen so far. For a write, the value to write. Its tag is the highest
     /// one seen during the first phase, and the write's own tag in the second.
@@ -47,10 +51,27 @@ pub(super) struct Operation<K, V> {
     /// The members that have `version`, or a newer one.
     holders: SlotSet,
     /// How often the retry timer has fired since the operation began.
-    age: u32,
+    pub(super) age: u32,
+    /// The `age` at which the operation left the queue.
+    age_at_start: u32,
+    /// What the operation counts against its window, once it has started.
+    load: Load,
+    /// Set if a retransmission of the current phase is deferred: the first probe that can show a loss.
+    pub(super) deferred_until: Option<ProbeNumber>,
 }
 
-impl<K, V> Operation<K, V> {
+impl<K: Payload, V: Payload> Operation<K, V> {
+    /// The members that have answered the current phase.
+    pub(super) fn done(&self) -> SlotSet {
+        if self.phase == Phase::Store { self.holders } else { self.replied }
+    }
+
+    /// What the current phase costs on the link to one member. The first phase of a write carries no value.
+    pub(super) fn phase_load(&self) -> Load {
+        let has_value = self.is_read || self.phase == Phase::Store;
+        if has_value { self.load } else { load_of(&self.key, &Version::<V>::default()) }
+    }
+
     /// Stops counting the member at `slot` toward this operation's quorums. A new store has replaced the one
     /// that replied, and does not have its data.
     pub(super) fn uncount(&mut self, slot: usize) {
@@ -102,11 +123,14 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
             request,
             key,
             is_read,
-            phase: Phase::Query,
+            phase: Phase::Queued,
             version,
             replied: none,
             holders: none,
             age: 0,
+            age_at_start: 0,
+            load: Load::NONE,
+            deferred_until: None,
         };
         if let Err(error) = self.admit(&operation, cx) {
             // `notify_immediate` is safe: a rejected operation has changed nothing, so the answer need not
@@ -116,9 +140,7 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         let sequence = self.next_sequence;
         self.next_sequence = sequence.wrapping_add(1);
         self.operations.insert(sequence, operation);
-        if self.counts() {
-            self.query(sequence, cx);
-        }
+        self.enqueue(sequence);
     }
 
     fn admit(&self, operation: &Operation<K, V>, cx: &impl Context<Self>) -> Result<(), Error> {
@@ -135,8 +157,21 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         if reads_back { Ok(()) } else { Err(Error::Unencodable) }
     }
 
+    /// Starts an operation that has left its queue.
+    pub(super) fn start(&mut self, sequence: u64, cx: &mut impl Context<Self>) {
+        let Some(operation) = self.operations.get_mut(&sequence) else { return };
+        // The replies to a read are probably as large as our own copy.
+        let own_copy = self.table.get(&operation.key).filter(|_| operation.is_read);
+        operation.load = load_of(&operation.key, own_copy.unwrap_or(&operation.version));
+        operation.phase = Phase::Query;
+        operation.age_at_start = operation.age;
+        let gate = self.flow.gate(operation.is_read);
+        gate.in_flight = gate.in_flight.plus(operation.load);
+        self.query(sequence, cx);
+    }
+
     /// Starts the first phase, and counts this member's own copy as the first reply.
-    pub(super) fn query(&mut self, sequence: u64, cx: &mut impl Context<Self>) {
+    fn query(&mut self, sequence: u64, cx: &mut impl Context<Self>) {
         let Some(operation) = self.operations.get_mut(&sequence) else { return };
         operation.count(self.slot, self.table.version(&operation.key));
         // With R = 1 our own copy is a quorum. A read asks the other members anyway, because their replies
@@ -148,7 +183,9 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
     }
 
     pub(super) fn on_tag(&mut self, slot: usize, id: OperationId, tag: Tag, cx: &mut impl Context<Self>) {
-        if let Some(operation) = self.operation(id, Phase::Query).filter(|it| !it.is_read) {
+        if let Some(probe) = self.own_probe(id) {
+            self.on_probe_answered(slot, probe, cx);
+        } else if let Some(operation) = self.operation(id, Phase::Query).filter(|it| !it.is_read) {
             operation.count(slot, Version { tag, value: None });
             self.advance(id.sequence, cx);
         }
@@ -194,6 +231,9 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         if operation.phase == Phase::Query {
             if operation.replied.len() < quorums.read {
                 return;
+            }
+            if !operation.is_read {
+                self.flow.on_write_queried(operation.load);
             }
             // No member of the read quorum has ever seen this key. A read then has nothing to repair. A
             // deletion needs no tombstone either, provided that quorums intersect, so that we cannot have
@@ -247,6 +287,7 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
             && (operation.holders.len() >= self.membership.quorums.write
                 || self.membership.quorums.consistency != Consistency::Linearizable);
         (operation.phase, operation.replied) = (Phase::Store, SlotSet::EMPTY);
+        operation.deferred_until = None;
         if !is_settled {
             operation.holders.insert(self.slot);
             let (key, version) = (operation.key.clone(), operation.version.clone());
@@ -258,13 +299,16 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
     }
 
     /// Sends the request of the current phase to the members that have not replied to it.
-    fn send_phase(&self, sequence: u64, cx: &mut impl Context<Self>) {
+    pub(super) fn send_phase(&mut self, sequence: u64, cx: &mut impl Context<Self>) {
+        if let Some(operation) = self.operations.get_mut(&sequence) {
+            operation.deferred_until = None;
+        }
         let Some(operation) = self.operations.get(&sequence) else { return };
         let id = OperationId { run: self.membership.run, sequence };
-        let done = if operation.phase == Phase::Query { operation.replied } else { operation.holders };
-        for slot in self.others(done) {
+        for slot in self.others(operation.done()) {
             let key = operation.key.clone();
             let body = match operation.phase {
+                Phase::Queued => return,
                 Phase::Query if operation.is_read => Body::Read { id, key },
                 Phase::Query => Body::ReadTag { id, key },
                 Phase::Store => Body::Write { id: Some(id), key, version: operation.version.clone() },
@@ -274,23 +318,30 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
     }
 
     fn end(&mut self, sequence: u64, result: Result<(), Error>, cx: &mut impl Context<Self>) {
-        match self.operations.remove(&sequence) {
-            Some(operation) if result.is_ok() => cx.notify(operation.answer(result)),
+        let Some(operation) = self.operations.remove(&sequence) else { return };
+        let gate = self.flow.gate(operation.is_read);
+        gate.in_flight = gate.in_flight.minus(operation.load);
+        if result.is_ok() {
+            gate.window.on_success(operation.load);
+            cx.notify(operation.answer(result));
+        } else {
             // `notify_immediate` is safe: a failure promises nothing about durability. It must also reach the
             // caller if our disk hangs.
-            Some(operation) => cx.notify_immediate(operation.answer(result)),
-            None => {}
+            cx.notify_immediate(operation.answer(result));
         }
     }
 
     /// Retransmits the current phase of each operation with exponential backoff, and fails the operations
     /// that have timed out.
     ///
-    /// A message that is queued behind large values is late, not lost. Retransmitting it would lengthen the
-    /// queue until every operation times out (congestion collapse). So we delay the first retransmission in
-    /// proportion to the bytes of all open operations, but not beyond half of the timeout.
+    /// A message that is queued behind large values is late, not lost. So we delay the first retransmission
+    /// in proportion to the bytes in flight, but not beyond half of the timeout. On links that are slower
+    /// than we assume here, `flow.rs` limits the duplicates.
     pub(super) fn retry(&mut self, cx: &mut impl Context<Self>) {
-        let sizes = self.operations.values().map(|it| entry_bytes(&it.key, &it.version));
+        self.advance_windows();
+        let timing = self.timing();
+        let in_flight = self.operations.values().filter(|it| it.phase != Phase::Queued);
+        let sizes = in_flight.map(|it| entry_bytes(&it.key, &it.version));
         let patience = sizes.fold(0, u64::saturating_add) / BYTES_PER_INTERVAL;
         for sequence in Vec::from_iter(self.operations.keys().copied()) {
             let Some(operation) = self.operations.get_mut(&sequence) else { continue };
@@ -300,13 +351,22 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
             operation.age = waited.saturating_add(1);
             let is_in_doubt = operation.phase == Phase::Store && !operation.is_read;
             let elapsed = self.config.retry_interval.saturating_mul(waited);
-            let is_overdue = u64::from(waited) >= patience || elapsed >= self.config.timeout / 2;
+            let since_start = waited.saturating_sub(operation.age_at_start);
+            let is_overdue = u64::from(since_start) >= patience || elapsed >= self.config.timeout / 2;
             if elapsed >= self.config.timeout {
+                self.flow.gate(operation.is_read).window.on_timeout(timing);
                 let failure = if self.counts() { Error::NoQuorum } else { Error::NotCounting(self.status()) };
                 self.end(sequence, Err(if is_in_doubt { Error::InDoubt } else { failure }), cx);
-            } else if waited.is_power_of_two() && is_overdue && self.counts() {
-                self.send_phase(sequence, cx);
+            } else if operation.phase == Phase::Queued {
+                self.enqueue(sequence);
+            } else if since_start.is_power_of_two() && is_overdue {
+                self.retransmit_or_defer(sequence, cx);
             }
         }
+        self.probe(cx);
     }
+}
+
+fn load_of(key: &impl Payload, version: &Version<impl Payload>) -> Load {
+    Load::one(usize::try_from(entry_bytes(key, version)).unwrap_or(usize::MAX))
 }

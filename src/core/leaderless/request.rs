@@ -126,7 +126,8 @@ pub enum Timer {
 pub enum Error {
     /// The write may take effect at any later time, or never. A repetition is a second write: the first may still follow it.
     InDoubt,
-    /// Too few members replied in time.
+    /// Too few members replied in time, or the operation timed out in the queue of an
+    /// [overloaded](super#overload) node.
     NoQuorum,
     /// This store did not count before the timeout.
     NotCounting(Status),

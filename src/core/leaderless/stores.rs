@@ -108,9 +108,6 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         } else {
             self.joining = Joining::default();
             self.set_standing(Standing::Counting, cx);
-            for sequence in Vec::from_iter(self.operations.keys().copied()) {
-                self.query(sequence, cx);
-            }
         }
     }
 

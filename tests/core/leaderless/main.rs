@@ -2,5 +2,7 @@
 
 mod fixture;
 mod limits;
+mod links;
+mod overload;
 mod registers;
 mod stores;

@@ -4,7 +4,10 @@
 
 #[cfg(all(feature = "resilience", feature = "tokio"))]
 mod admission;
-#[cfg(any(feature = "coordination", all(feature = "histories", feature = "raft")))]
+#[cfg(any(
+    feature = "coordination",
+    all(feature = "histories", any(feature = "leaderless", feature = "raft"))
+))]
 mod bursts;
 #[cfg(feature = "rpc")]
 mod calls;

@@ -12,6 +12,7 @@ use quorate::driver::leaderless::{Error, Leaderless, Setup, Status};
 use quorate::id::NodeId;
 use quorate::testing::simulation::{Boot, Fault, FaultKind, FaultMix, Sim, SimNodes, Simulation};
 
+use crate::bursts::{COMMAND_BYTES, Excess, OVERLOADED, assert_recovery};
 use crate::history::History;
 use crate::twins::{TWINS_MEET, count_meetings};
 
@@ -105,6 +106,24 @@ fn workload_with_a_twin_cluster() {
         };
         sim.with_fault_mix(faults, sim.concurrently(clusters.len() + 1, work)).await;
         sim.concurrently(2, async |at| clusters[at].judge().await).await;
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
+fn workload_with_a_burst() {
+    const MEMBERS: usize = 3;
+    Simulation::new(0..12).must_reach([OVERLOADED]).run(async |sim| {
+        let nodes = sim.nodes(MEMBERS, |boot| {
+            let setup = Setup::new(boot.cluster(), boot.me(), boot.members());
+            if boot.is_first() {
+                setup.create(boot.directory())?;
+            }
+            Ok(setup.start(boot.directory())?)
+        });
+        // Each member sends its writes over its own links, so it takes larger ones to fill them.
+        let write = |node: &Leaderless<u64, String>| node.put(&0, &"x".repeat(MEMBERS * COMMAND_BYTES));
+        assert_recovery(sim, &nodes, Excess::Refused, write).await;
     });
 }
 
