@@ -18,7 +18,8 @@
 //!   long.
 //! - The queue is first in, first out as long as no request times out. For one timeout after that, requests
 //!   older than a fifth go last, because in strict order each would be sent just before its deadline.
-//!   Reordering any earlier would starve requests that can still finish in time.
+//!   Reordering any earlier would starve requests that can still finish in time, unless more are open than
+//!   one timeout can serve. The service reorders in that case too.
 //!
 //! This module has only the arithmetic. Each protocol keeps its own queue, and counts what it has in flight.
 //! It also runs a periodic timer, and calls [`Window::end_interval`] at each expiry. All times are counted in
