@@ -89,6 +89,8 @@ mod shared;
 pub mod testing;
 pub mod time;
 mod versions;
+#[cfg(any(feature = "leaderless", all(feature = "wire", any(feature = "commit", feature = "raft"))))]
+mod window;
 #[cfg(feature = "wire")]
 pub mod wire;
 

@@ -35,6 +35,7 @@ const FOUNDATION: &[&str] = &[
     "serial",
     "time",
     "versions",
+    "window",
     "wire",
 ];
 /// The layers above Raft, and the modules that each may use besides those in its name.

@@ -8,6 +8,7 @@ use crate::Payload;
 use crate::id::RequestId;
 use crate::raft::{Index, Term};
 use crate::replicated::{Cause, CommandNumber, Encoded, Error, SessionId};
+use crate::window::Load;
 
 /// The id of a request in the table, and of its requests to Raft. Unlike the application's ids, keys never repeat.
 pub(in crate::replicated) type Key = RequestId;
@@ -76,35 +77,6 @@ pub(in crate::replicated) enum Wait {
     Window(u32),
 }
 
-/// A number of writes, and their total size.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Load {
-    pub(super) writes: usize,
-    pub(super) bytes: usize,
-}
-
-impl Load {
-    pub(super) const NONE: Self = Self { writes: 0, bytes: 0 };
-
-    pub(super) const fn plus(self, other: Self) -> Self {
-        Self {
-            writes: self.writes.saturating_add(other.writes),
-            bytes: self.bytes.saturating_add(other.bytes),
-        }
-    }
-
-    pub(super) fn max(self, other: Self) -> Self {
-        Self { writes: self.writes.max(other.writes), bytes: self.bytes.max(other.bytes) }
-    }
-
-    const fn minus(self, other: Self) -> Self {
-        Self {
-            writes: self.writes.saturating_sub(other.writes),
-            bytes: self.bytes.saturating_sub(other.bytes),
-        }
-    }
-}
-
 impl Wait {
     /// Whether the request is in no log and in no message.
     pub(super) const fn is_unsent(self) -> bool {
@@ -127,7 +99,7 @@ impl<Q> Pending<Q> {
 
     pub(super) fn load(&self) -> Load {
         match &self.task {
-            Task::Write { command, .. } => Load { writes: 1, bytes: command.size_bytes() },
+            Task::Write { command, .. } => Load::one(command.size_bytes()),
             _ => Load::NONE,
         }
     }

@@ -1,57 +1,20 @@
-//! Congestion control and load shedding: once writes are slow, a node limits its writes in flight to the
-//! number that have recently succeeded.
-//!
-//! A write that has entered the log costs its full work, even after its caller has given up. Without a limit,
-//! an overloaded cluster soon works only on such writes. A node cannot see the bottleneck, which may be any
-//! link, disk or state machine, but it sees its own successes. If 100 writes have succeeded in the last 2 s,
-//! then 100 writes in flight take about 2 s (Little's law). That limit is the node's *window*. Further writes
-//! wait in a queue at the node, where they cost nothing.
-//!
-//! The thresholds are fractions of `request_timeout`:
-//!
-//! - The window starts to apply when some write has waited for a third of the timeout. An idle node has no
-//!   recent successes, so a permanent window would throttle every healthy burst.
-//! - After a write has timed out, the window applies for a whole further timeout, because callers will retry.
-//! - The window counts the successes of the last two fifths, so an admitted write takes about that long. The
-//!   rest is a margin: at a slow disk, a write first waits for the batch before it, and may take twice as
-//!   long.
-//! - The queue is first in, first out only for writes younger than a fifth. Older ones go last, because in
-//!   strict order every write would be sent just before its deadline.
+//! Applies the congestion [window](crate::window) to the writes of a replica. Its timeout is
+//! `request_timeout`, and its intervals are those of [`Timer::Retry`](crate::replicated::Timer::Retry).
 //!
 //! A write that has timed out but may still be in the log is *abandoned*. The window also applies while there
 //! are abandoned writes. Otherwise each burst after a pause would be admitted whole, and the backlog would
 //! grow. An idle node remembers them without running a timer.
-//!
-//! All times are counted in expiries of [`Timer::Retry`](crate::replicated::Timer::Retry), so a clock that
-//! jumps changes nothing.
 
-use alloc::collections::VecDeque;
-use core::mem::take;
-use core::time::Duration;
-
-use super::pending::{Key, Load, Pending, Task, Wait};
+use super::pending::{Key, Pending, Task, Wait};
 use super::probe::ProbeNumber;
 use crate::replicated::application::Application;
 use crate::replicated::{Cause, Config, Replica};
-
-/// Added to the recent successes to get the window. It lets an empty window grow, and over time evens out the
-/// shares of the nodes.
-const HEADROOM: Load = Load { writes: 16, bytes: 16 << 10 };
-/// Caps the length of `history`, in case `request_timeout` is a very large multiple of `retry_interval`.
-const MAX_HISTORY_INTERVALS: u32 = 4096;
+use crate::window::{self, Load, Timing};
 
 /// The limit on the writes that one node has in flight.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::replicated) struct Window {
-    /// For how many further retry intervals the limit applies.
-    intervals_left: u32,
-    /// The successes of the present interval.
-    latest: Load,
-    /// The successes of each interval before it, oldest first.
-    history: VecDeque<Load>,
-    /// The throughput that the cluster has shown: the greatest sum of `history` since a write was last slow.
-    /// We keep the maximum, because fewer successes while callers pause do not mean less capacity.
-    proven: Load,
+    limit: window::Window,
     /// The writes that have timed out but may still be in flight, and the last probe that was sent before the
     /// latest of them.
     abandoned: Option<(Load, ProbeNumber)>,
@@ -59,7 +22,7 @@ pub(in crate::replicated) struct Window {
 
 impl Window {
     pub(super) const fn is_limiting(&self) -> bool {
-        self.intervals_left > 0
+        self.limit.is_limiting()
     }
 
     /// Whether writes that have timed out may still be in flight. Only a later probe (see `probe.rs`) shows
@@ -77,11 +40,13 @@ impl Window {
     /// Called when a request restarts the retry timer. If abandoned writes remain, the limit applies from the
     /// start.
     pub(super) fn resume(&mut self) {
-        self.intervals_left = self.has_abandoned().into();
+        if self.has_abandoned() {
+            self.limit.start_limiting();
+        }
     }
 
     pub(super) const fn on_success(&mut self, write: Load) {
-        self.latest = self.latest.plus(write);
+        self.limit.on_success(write);
     }
 
     /// Called when `request` times out. Its caller stops waiting, but the cluster still has to do the work,
@@ -91,7 +56,7 @@ impl Window {
         if !self.is_limiting() || !(is_queued || request.is_under_way()) {
             return;
         }
-        self.intervals_left = intervals(config.request_timeout, config);
+        self.limit.on_timeout(timing(config));
         if !is_queued {
             let (load, after) = self.abandoned.get_or_insert_default();
             *load = load.plus(request.load());
@@ -106,38 +71,15 @@ impl Window {
     }
 
     fn has_room(&self, under_way: Load, config: &Config) -> bool {
-        // Cap the headroom at half of `max_pending_requests`. Otherwise, with a small limit, every pending
-        // write would fit into it.
-        let writes = HEADROOM.writes.min(config.max_pending_requests.div_ceil(2));
-        let limit = Load { writes, ..HEADROOM }.plus(self.proven).plus(self.latest);
-        let used = self.abandoned.map_or(under_way, |(load, _)| under_way.plus(load));
-        used.writes < limit.writes && used.bytes < limit.bytes
-    }
-
-    fn end_interval(&mut self, is_slow: bool, has_requests: bool, config: &Config) {
-        self.history.push_back(take(&mut self.latest));
-        let retained = intervals((config.request_timeout / 5).saturating_mul(2), config);
-        if self.history.len() > retained.clamp(1, MAX_HISTORY_INTERVALS) as usize {
-            self.history.pop_front();
-        }
-        let successes = self.history.iter().copied().fold(Load::NONE, Load::plus);
-        let must_limit = is_slow || (has_requests && self.has_abandoned());
-        self.intervals_left = self.intervals_left.saturating_sub(1).max(must_limit.into());
-        if is_slow {
-            self.proven = successes;
-        } else if self.is_limiting() {
-            self.proven = self.proven.max(successes);
-        } else {
-            self.proven = Load::NONE;
-        }
+        let in_flight = self.abandoned.map_or(under_way, |(load, _)| under_way.plus(load));
+        self.limit.has_room(in_flight, config.max_pending_requests)
     }
 }
 
 impl<S: Application> Replica<S> {
-    /// The queue rank for a write of this age. Young writes all have rank 0, and go first in order of
-    /// arrival. Among the others, the oldest goes last.
+    /// What a queued write of this age waits for.
     pub(super) fn place_in_queue(&self, age: u32) -> Wait {
-        Wait::Window(age.saturating_sub(intervals(self.config.request_timeout / 5, &self.config)))
+        Wait::Window(self.window.limit.rank(age, timing(&self.config)))
     }
 
     /// The next queued write, if the window has capacity for it.
@@ -183,13 +125,11 @@ impl<S: Application> Replica<S> {
                 write.delay = write.delay.saturating_add(1);
             }
         }
-        let is_slow = longest > intervals(self.config.request_timeout / 3, &self.config);
-        self.window.end_interval(is_slow, has_requests, &self.config);
+        let must_limit = has_requests && self.window.has_abandoned();
+        self.window.limit.end_interval(longest, must_limit, timing(&self.config));
     }
 }
 
-/// The whole retry intervals in `time`.
-fn intervals(time: Duration, config: &Config) -> u32 {
-    let count = time.as_nanos().checked_div(config.retry_interval.as_nanos());
-    count.and_then(|count| u32::try_from(count).ok()).unwrap_or(u32::MAX)
+const fn timing(config: &Config) -> Timing {
+    Timing { timeout: config.request_timeout, interval: config.retry_interval }
 }
