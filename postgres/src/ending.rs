@@ -182,6 +182,11 @@ impl Branches {
         self.retained().remove(name);
     }
 
+    /// Whether we know of no branch that still needs a commit or rollback.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.retained().is_empty()
+    }
+
     pub(crate) fn expire(&self) {
         self.retained().retain(|_, branch| !branch.is_shared || branch.last_call.elapsed() < SHARED_LIFETIME);
     }

@@ -47,7 +47,9 @@ pub struct Options {
     ///
     /// Transactions over one set of resources get [three quarters](Resource::max_concurrent_prepares) of those for work.
     ///
-    /// One open session is reserved for commits and aborts, so the server must admit at least two.
+    /// One open session is reserved for commits and aborts. If the server admits no other, work uses that
+    /// session too, but only while no branch that this value has prepared or tried to commit is unfinished.
+    /// So transactions then run one at a time, and those that arrive meanwhile fail.
     pub connections: usize,
     /// The limit for one call, including the wait for a connection. It is also the `statement_timeout` of sessions that
     /// have none, and the time after which an idle connection or transaction ends. 10 s by default.
@@ -168,7 +170,7 @@ impl<W: Work> Postgres<W> {
         }
         let branches = Arc::new(Branches::new(options.accepted_server.clone()));
         let connections = options.connections;
-        let pool = Pool::start(options, tls)?;
+        let pool = Pool::start(options, tls, Arc::clone(&branches))?;
         Ok(Self { pool, apply, profile: Arc::default(), max_prepared, connections, branches })
     }
 
@@ -232,16 +234,18 @@ impl<W: Work> Resource<W> for Postgres<W> {
             branches.check_server(session)?;
             let query = profile.receipt_query(&session.client).await?;
             let statements = apply.apply(&session.client, &branch, &work);
-            Receipt::of_branch(session, statements, query, &end).await
+            let receipt = Receipt::of_branch(session, statements, query, &end).await?;
+            // Record the branch while we still hold the session. Otherwise the pool would briefly see neither
+            // work nor a branch, and could give the reserved session to work that waits for our locks.
+            branches.prepared(&branch, receipt);
+            Ok(Vote::Yes)
         });
-        let receipt = match prepare.await {
+        match prepare.await {
             // The application has voted no. Its statements have already been rolled back and nothing is
             // prepared, so there is nothing to abort later.
-            Err(Error::Application(error)) if error.is::<VoteNo>() => return Ok(Vote::No),
-            result => result.map_err(Error::into_resource_error)?,
-        };
-        self.branches.prepared(id, receipt);
-        Ok(Vote::Yes)
+            Err(Error::Application(error)) if error.is::<VoteNo>() => Ok(Vote::No),
+            result => result.map_err(Error::into_resource_error),
+        }
     }
 
     /// If the prepared transaction is missing, this succeeds only if its receipt shows that an earlier

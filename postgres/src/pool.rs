@@ -5,6 +5,11 @@
 //! ours, it could wait for a lock held by a prepared transaction, whose commit could then never get a
 //! session. So one session is reserved for commits and rollbacks: work must leave the newest idle session
 //! alone, unless a commit or rollback already has one.
+//!
+//! The reserved session may be the only one that we can get, and then no work would ever run. So if the
+//! server refuses another session, work may take the reserved one while no commit can need it: we know of no
+//! prepared transaction, and no other work is running that could prepare one. We do not know the transactions
+//! of an earlier process until we try to commit them. Work that waits for their locks ends at its timeout.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -23,6 +28,7 @@ use tokio_postgres::tls::MakeTlsConnect;
 use tokio_postgres::{CancelToken, Socket};
 
 use crate::abandon::abandon;
+use crate::ending::Branches;
 use crate::server::require_own_sessions;
 use crate::session::Session;
 use crate::{Error, Options, hosts};
@@ -53,8 +59,9 @@ pub(crate) struct Connections {
     has_own_sessions: OnceCell<()>,
     /// The idle sessions, oldest first, each with the time at which it became idle.
     idle: RefCell<Vec<(Session, Instant)>>,
-    /// How many [`Lane::Ending`] calls hold a session right now.
-    endings: Cell<usize>,
+    /// For each [`Lane`], how many calls hold a session right now.
+    running: [Cell<usize>; 2],
+    branches: Arc<Branches>,
     /// The call that holds this lock may take the idle session that is reserved for commits and rollbacks.
     reserve: Mutex<()>,
     lanes: [Arc<Semaphore>; 2],
@@ -68,6 +75,7 @@ impl Pool {
     pub(crate) fn start(
         options: Options,
         tls: impl MakeTlsConnect<Socket, Stream: 'static> + Clone + Send + 'static,
+        branches: Arc<Branches>,
     ) -> Result<Self, Error> {
         let Options { mut config, connections, timeout, .. } = options;
         if connections == 0 || timeout.is_zero() {
@@ -99,7 +107,8 @@ impl Pool {
                 terminating: Mutex::new(()),
                 has_own_sessions: OnceCell::new(),
                 idle: RefCell::default(),
-                endings: Cell::new(0),
+                running: Default::default(),
+                branches,
                 reserve: Mutex::new(()),
                 lanes,
                 ordinary: Semaphore::new(connections - connections / 4),
@@ -170,10 +179,9 @@ impl Connections {
     ) -> Result<T, Error> {
         let place = self.in_time(begun, Arc::clone(&self.lanes[lane as usize]).acquire_owned()).await?;
         let (session, _reserve) = self.in_time(begun, self.session_for(lane)).await??;
-        let own_endings = usize::from(lane == Lane::Ending);
-        self.endings.update(|count| count + own_endings);
+        self.running(lane).update(|count| count + 1);
         let ended = self.in_time(begun, catching(call(&session))).await;
-        self.endings.update(|count| count - own_endings);
+        self.running(lane).update(|count| count - 1);
         let result = match ended {
             Ok(Ok(result)) => result,
             Ok(Err(error)) | Err(error) => {
@@ -218,15 +226,29 @@ impl Connections {
                 let session = self.take_idle(Some(&reserve)).ok_or(error)?;
                 Ok((session, Some(reserve)))
             }
+            Err(error) if lane == Lane::Work && self.can_lend_reserve() => {
+                self.close_unused();
+                let (session, _) = self.idle.borrow_mut().pop().ok_or(error)?;
+                Ok((session, None))
+            }
             Err(error) => Err(error),
         }
+    }
+
+    /// Whether work may take the reserved session, because no commit can need it before that work has ended.
+    fn can_lend_reserve(&self) -> bool {
+        self.running(Lane::Work).get() == 0 && self.branches.is_empty()
+    }
+
+    const fn running(&self, lane: Lane) -> &Cell<usize> {
+        &self.running[lane as usize]
     }
 
     /// Takes the newest idle session that the caller may use. The very newest is reserved for commits and
     /// rollbacks, so it is skipped unless the caller holds `reserve`, or such a call already has a session.
     fn take_idle(&self, reserve: Option<&MutexGuard<'_, ()>>) -> Option<Session> {
         self.close_unused();
-        let reserved = usize::from(reserve.is_none() && self.endings.get() == 0);
+        let reserved = usize::from(reserve.is_none() && self.running(Lane::Ending).get() == 0);
         let mut idle = self.idle.borrow_mut();
         let at = idle.len().checked_sub(1 + reserved)?;
         let (session, _) = idle.remove(at);

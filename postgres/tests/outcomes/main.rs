@@ -56,6 +56,7 @@ fn outcomes_are_durable_or_reported() {
         waits::a_migration_of_two_seconds_aborts_nothing,
         waits::ordinary_transactions_leave_room_for_branches,
         waits::commits_have_a_session_on_a_full_server,
+        waits::work_uses_the_only_session_between_branches,
         waits::a_call_that_times_out_leaves_no_session,
         roles::a_branch_that_changes_its_role_ends,
         roles::deferred_triggers_run_in_the_role_of_the_branch,

@@ -158,3 +158,18 @@ pub(crate) fn commits_have_a_session_on_a_full_server(fixture: &mut Fixture) {
     assert_eq!(entries(&mut admin), [1, 2, 3, 4]);
     assert!(waiting.map(|call| call.wait().is_ok()).contains(&true));
 }
+
+pub(crate) fn work_uses_the_only_session_between_branches(fixture: &mut Fixture) {
+    let mut admin = fixture.admin();
+    admin.batch_execute("CREATE USER confined; GRANT ALL ON entry TO confined").unwrap();
+    let database = &fixture.connect("user=confined");
+    // The pool has one idle session, and the server admits no other.
+    admin.batch_execute("ALTER USER confined CONNECTION LIMIT 0").unwrap();
+    for number in 1..=3 {
+        prepare(database, number, LOCK).unwrap();
+        // The commit needs the session, so work that would wait for the branch's lock must not get it.
+        assert_fails(prepare(database, 100 + number, LOCK), "too many connections");
+        commit(database, number).unwrap();
+    }
+    assert_eq!(entries(&mut admin), [1, 2, 3]);
+}
