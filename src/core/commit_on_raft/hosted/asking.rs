@@ -9,6 +9,7 @@
 //! has already stored, and any other answer only says that nothing has changed or that nothing is known.
 
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{Notice, PeerMessage, Question, Replica, Stop, Verdict};
@@ -99,10 +100,18 @@ impl<W: Work> Replica<W> {
             }
             return;
         }
+        let mut sent = Vec::new();
         while let Some((attempt, pending)) = self.asking.forwarder.next_attempt(target) {
             let (_, question) = &pending.request;
             // The request says nothing about our durable state, so it need not wait for an fsync.
             cx.send_immediate(target.leader, Stored::Adapter(PeerMessage::Ask(attempt, question.clone())));
+            sent.push(attempt);
+        }
+        // If the link to the leader is overloaded, each request leaves the queue just before its deadline. It
+        // would still run, but its caller would get `Unknown`. So give it a new deadline for the reply.
+        if self.asking.forwarder.is_window_full() {
+            let deadline = cx.now().after(self.hosted_config.leader_timeout);
+            sent.into_iter().for_each(|attempt| self.asking.forwarder.set_deadline(attempt, deadline));
         }
     }
 
