@@ -34,6 +34,10 @@ pub struct Config {
     pub prepare_timeout: Delay,
     /// Unanswered messages are sent again after one to two of these periods. A participant in doubt inquires at the
     /// same rate.
+    ///
+    /// A prepare is sent again with its work. So if a link has a backlog of more than one period, the copies
+    /// can keep it overloaded. `driver::transactions` prevents that. In an event loop of your own, also with TCC
+    /// and Paxos Commit, limit [`max_bytes`](Self::max_bytes) to what the links carry in one period.
     pub resend_interval: Delay,
     /// The most open transactions. A coordinator counts those that it has not forgotten, and refuses further ones. A
     /// participant counts those whose outcome its application has not carried out, and votes no on further ones.

@@ -45,7 +45,7 @@ const PRINT_INTERVAL: Duration = Duration::from_secs(1);
 /// | field of `Setup` | default | meaning |
 /// |---|---|---|
 /// | `config.vote_timeout`, `config.prepare_timeout` | 5 s | a prepare may take one to two of these; a transaction waits up to two vote timeouts to be admitted under a resource's `max_prepared` |
-/// | `config.resend_interval` | 1 to 1.5 s | the pause before a failed call is repeated |
+/// | `config.resend_interval` | 1 to 1.5 s | the pause before a failed call or an unanswered prepare is repeated |
 /// | `config.max_transactions` | 4,096 | open transactions; then `Busy` |
 /// | `config.max_participants` | 64 | resources in one transaction; a store has 60 names for those that are not remote |
 /// | `options.limits.stop_timeout` | 5 s | the longest clean stop |
@@ -57,6 +57,17 @@ const PRINT_INTERVAL: Duration = Duration::from_secs(1);
 ///
 /// The answer to an inquiry waits for the log too. A prepared resource that has none after `resend_interval` asks the other resources, and one
 /// that has not voted yet aborts. So allow four round trips for that interval, also at served resources: 640 ms if a round trip takes 160 ms.
+///
+/// # Overloaded links
+/// If even the fastest replies of a remote resource have become later by two thirds of `vote_timeout`, the
+/// coordinator stops retransmitting prepares to it. It also limits the work in flight to that resource, to 16 KiB
+/// plus what it has confirmed in the last four fifths of `vote_timeout`. Further transactions with that resource
+/// wait for about one `vote_timeout`, and then fail with `Busy`. At most a quarter of `max_transactions` wait
+/// for one set of remote resources.
+///
+/// Until then all transactions begin immediately, so only `config.max_bytes` bounds a sudden batch. The limit
+/// can also apply on a free link, if all prepares of a busy resource become slower than four fifths of
+/// `vote_timeout`. Raise that timeout if such prepares are normal.
 pub struct Setup<W> {
     /// The timeouts and limits. The start adds the members, and turns `record_prepares` on. Failed calls are repeated
     /// after `resend_interval`.

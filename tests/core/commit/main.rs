@@ -4,6 +4,8 @@
 
 mod bench;
 mod bounds;
+#[cfg(feature = "wire")]
+mod congestion;
 mod corrupt;
 mod deciding;
 mod duplicates;

@@ -11,6 +11,7 @@ mod dice;
 mod fixture;
 mod local;
 mod order;
+mod overload;
 mod places;
 #[cfg(feature = "raft")]
 mod plans;

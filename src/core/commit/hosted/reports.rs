@@ -105,7 +105,8 @@ pub enum Error {
     Refused(coordinator::Refusal),
     /// The participant refused an operator's request.
     NotResolved(participant::Refusal),
-    /// `max_transactions` or `max_bytes` is reached, or a resource is [crowded](Event::Crowded).
+    /// `max_transactions` or `max_bytes` is reached, a resource is [crowded](Event::Crowded), or the link to a
+    /// remote resource is overloaded.
     Busy,
     /// The node had stopped before the request.
     Stopped,

@@ -2,14 +2,36 @@
 
 use std::time::Duration;
 
+use quorate::commit::Mode;
 use quorate::driver::transactions::Transactions;
+use quorate::testing::simulation::Simulation;
 
 use super::{ALL, Bank, Transfer};
+use crate::transactions::overload::assert_recovered;
+use crate::transactions::overload::load::{CAPACITY, Load, Mishap, WORK_BYTES};
 
 /// The time after the burst from which each new transfer must commit.
 const RECOVERY: Duration = Duration::from_secs(30);
 const JUDGED_TRANSFERS: u32 = 5;
 const SHORTEST_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The work of a transfer is too small to fill a link, so this workload has larger work.
+#[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
+fn the_links_to_served_resources_recover_from_a_burst() {
+    Simulation::new(0..4).run(async |sim| {
+        let seconds_of_work = sim.vary("burst", 5, &[3, 6]);
+        let load = Load {
+            mishap: Mishap::Burst(seconds_of_work * CAPACITY),
+            work_bytes: sim.vary("work_bytes", [WORK_BYTES; 2], &[[100, WORK_BYTES], [WORK_BYTES, 100]]),
+            mode: sim.vary("mode", Mode::PresumedAbort, &[Mode::PresumedCommit, Mode::PresumedNothing]),
+            has_parallel_prepares: sim.vary("parallel_prepares", false, &[true]),
+            is_replicated: cfg!(feature = "raft") && sim.vary("replicated", false, &[true]),
+            ..Load::HALF
+        };
+        assert_recovered(&load.run(sim).await);
+    });
+}
 
 impl Bank {
     /// Draws the size of the burst, if this seed has one.
