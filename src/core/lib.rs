@@ -90,6 +90,10 @@ pub mod testing;
 pub mod time;
 mod versions;
 #[cfg(any(feature = "leaderless", all(feature = "wire", any(feature = "commit", feature = "raft"))))]
+#[cfg_attr(
+    not(any(feature = "leaderless", feature = "raft")),
+    allow(dead_code, reason = "transactions do not reorder their queue")
+)]
 mod window;
 #[cfg(feature = "wire")]
 pub mod wire;
