@@ -9,7 +9,7 @@ use super::replica::{Replica, typed};
 use super::shared::{STOPPED, Shared};
 use super::{Error, Sharded};
 use crate::driver::adapter::reply::{Promise, Reply};
-use crate::driver::runtime::{either, lock, reached};
+use crate::driver::runtime::{Boxed, either, lock, reached};
 use crate::driver::service::{self, Condition};
 use crate::id::{GroupId, NodeId};
 use crate::internal::sharding::{
@@ -180,12 +180,16 @@ impl Routed {
     }
 
     async fn run_anywhere<O: Submit>(mut self, operation: O) -> Result<O::Output, Error> {
+        let mut overdue = None;
         loop {
             let (group, number) = self.next().await?;
-            match self.send::<O>(group, operation.request(number)).await {
+            let setback = match self.send::<O>(group, operation.request(number), &mut overdue).await {
                 Ok(output) => return Ok(output),
-                Err(setback) => self.on_setback(setback)?,
-            }
+                Err(setback) => setback,
+            };
+            let now = self.shared.executor.now();
+            self.attempts.check_backlog(&setback, &lock(&self.shared.contacts), &self.shared.timing, now);
+            self.on_setback(setback)?;
         }
     }
 
@@ -236,26 +240,44 @@ impl Routed {
         Ok(replica)
     }
 
-    async fn send<O: Submit>(&mut self, group: GroupId, request: O::Request) -> Result<O::Output, Setback> {
+    /// Makes one attempt. `overdue` keeps the first attempt that has timed out, because its result may still
+    /// arrive before that of a later one. Without it, we could never learn the latency of a member that takes
+    /// longer than the timeout for every request.
+    async fn send<O: Submit>(
+        &mut self,
+        group: GroupId,
+        request: O::Request,
+        overdue: &mut Option<Attempt<O::Output>>,
+    ) -> Result<O::Output, Setback> {
         let shared = &self.shared;
         let layout = shared.layout();
         let lags = shared.lags(group);
-        let now = shared.executor.now();
-        let (node, timeout) = self.attempts.member(
+        let sent = shared.executor.now();
+        let (node, mut timeout) = self.attempts.member(
             &shared.contacts_of(&layout, group),
             &layout,
             group,
             lags,
             &shared.timing,
-            now,
+            sent,
         )?;
-        if node == shared.profile.id {
-            let replica = shared.replica(group).ok_or(Failure::ABSENT)?;
-            let reply = O::submit(&*replica, request).ok_or(Failure::ABSENT)?;
-            return O::output(shared.executor.timeout(timeout, reply).await.ok_or(Failure::SILENCE)??);
+        let mut attempt: Attempt<O::Output> = Box::pin(ask::<O>(Arc::clone(shared), node, group, request));
+        while !shared.executor.is_closed() {
+            let answer = either(&mut attempt, late_output(overdue));
+            if let Some(result) = shared.executor.timeout(timeout, answer).await {
+                return result;
+            }
+            let now = shared.executor.now();
+            let extension = self.attempts.extension(&lock(&shared.contacts), sent, &shared.timing, now);
+            let Some(extension) = extension else { break };
+            timeout = extension;
         }
-        let call = Call::Group(group, O::call(request)?);
-        O::output_of_call(either(shared.call(node, call, timeout), link_closed(shared, node)).await)
+        if node != shared.profile.id {
+            let has_answered = false;
+            lock(&shared.contacts).on_call(node, has_answered);
+        }
+        overdue.get_or_insert(attempt);
+        Err(Failure::SILENCE.into())
     }
 
     fn on_setback(&mut self, setback: Setback) -> Result<(), Error> {
@@ -269,6 +291,41 @@ impl Routed {
 impl Drop for Routed {
     fn drop(&mut self) {
         self.attempts.finish(&mut lock(&self.shared.router));
+    }
+}
+
+/// An attempt in flight.
+type Attempt<T> = Boxed<Result<T, Setback>>;
+
+/// Sends `request` to the replica of `group` at `node`, and records how long a result has taken.
+async fn ask<O: Submit>(
+    shared: Arc<Shared>,
+    node: NodeId,
+    group: GroupId,
+    request: O::Request,
+) -> Result<O::Output, Setback> {
+    let sent = shared.executor.now();
+    let output = if node == shared.profile.id {
+        let reply = shared.replica(group).and_then(|replica| O::submit(&*replica, request));
+        O::output(reply.ok_or(Failure::ABSENT)?.await?)?
+    } else {
+        let call = Call::Group(group, O::call(request)?);
+        let outcome = shared.call(node, call, shared.timing.request_timeout);
+        O::output_of_call(either(outcome, link_closed(&shared, node)).await)?
+    };
+    lock(&shared.contacts).on_served(node, sent, shared.executor.now());
+    Ok(output)
+}
+
+/// Returns the result of the `overdue` attempt, if it ever succeeds. We ignore its failure, because
+/// `RouteAttempts` has already counted it as timed out.
+async fn late_output<T>(overdue: &mut Option<Attempt<T>>) -> Result<T, Setback> {
+    let Some(attempt) = overdue.as_mut() else { return pending().await };
+    let output = attempt.await.ok();
+    *overdue = None;
+    match output {
+        Some(output) => Ok(output),
+        None => pending().await,
     }
 }
 

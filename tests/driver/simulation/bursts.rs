@@ -20,6 +20,7 @@ const JUDGED: Duration = Duration::from_secs(5);
 
 /// What becomes of the writes of a burst that exceed the capacity.
 #[derive(Clone, Copy)]
+#[allow(dead_code, reason = "a build may have a family of only one kind")]
 pub enum Excess {
     Refused,
     /// Their client repeats them, so nearly all are served. At a lower capacity, that takes longer in proportion.

@@ -4,7 +4,7 @@
 
 #[cfg(all(feature = "resilience", feature = "tokio"))]
 mod admission;
-#[cfg(any(feature = "coordination", all(feature = "histories", feature = "raft")))]
+#[cfg(any(feature = "coordination", feature = "sharding", all(feature = "histories", feature = "raft")))]
 mod bursts;
 #[cfg(feature = "rpc")]
 mod calls;

@@ -12,6 +12,7 @@ mod interruptions;
 mod journals;
 mod lossy;
 mod operators;
+mod overload;
 mod repairs;
 mod requests;
 mod salvage;

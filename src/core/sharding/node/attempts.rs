@@ -1,4 +1,15 @@
 //! Retries a client's request across failovers and moves, and decides which error its caller finally gets.
+//!
+//! An attempt without an answer may be lost, or its member may be broken, and then another member should get
+//! the request soon. But the attempt may also be waiting in a backlog, and then each copy lengthens that
+//! backlog until no attempt finishes in time. We tell the cases apart by the other requests that the same
+//! member has served recently (see `Contacts::latency`):
+//!
+//! - An attempt times out only once it has taken twice as long as the slowest of them. If the member serves
+//!   requests quickly or not at all, the timeout is that of `Timing::attempt_timeout`.
+//! - A member is *backlogged* if it serves requests, but takes longer than that timeout. All members share one
+//!   log, so we do not move a request away from a backlogged member. The congestion window of its replica
+//!   decides which writes are shed.
 
 use alloc::collections::BTreeSet;
 use core::time::Duration;
@@ -32,6 +43,8 @@ pub struct RouteAttempts {
     reach: Reach,
     /// Whether an attempt has failed at a node.
     has_failed: bool,
+    /// Whether we have given up before the deadline, because a retry would only add to an overload.
+    is_shed: bool,
     /// The cause to report if the deadline passes.
     cause: Cause,
     /// The nodes that have rejected an attempt because their disk is full, and the time of the first retry
@@ -95,6 +108,7 @@ impl RouteAttempts {
             is_write,
             reach,
             has_failed: false,
+            is_shed: false,
             cause: Cause::TimedOut,
             full: BTreeSet::new(),
             full_since: None,
@@ -104,7 +118,7 @@ impl RouteAttempts {
     /// Returns the next step of the request. An error is final, and goes to the client.
     pub fn next(&mut self, router: &mut Router, now: Time) -> Result<RouteStep, Error> {
         let left = self.schedule.time_left(now);
-        if left.is_zero() {
+        if left.is_zero() || self.is_shed {
             return Err(self.give_up(self.cause));
         }
         match router.next(&mut self.ticket) {
@@ -146,9 +160,36 @@ impl RouteAttempts {
                 return Err(Failure::not_applied(self.cause));
             }
         }
+        // Under overload all replicas lag. If ours is still serving requests, keep using it: its congestion
+        // window has adapted to the load, whereas that of another member would first admit a burst.
+        let lags = lags && contacts.backlog(contacts.me(), timing, now).is_none();
         let (node, timeout) =
             self.turns.next(contacts, layout, group, lags, timing).ok_or(Failure::ABSENT)?;
         Ok((node, timeout.min(self.schedule.time_left(now))))
+    }
+
+    /// Call this when the timeout of the attempt that was `sent` expires. Returns how much longer to wait
+    /// before asking again, or `None` if the attempt has timed out.
+    pub fn extension(&self, contacts: &Contacts, sent: Time, timing: &Timing, now: Time) -> Option<Duration> {
+        let latency = contacts.latency(self.turns.member()?, now)?;
+        let left = latency.saturating_mul(2).saturating_sub(now.since(sent));
+        // Extend in short steps, so that we notice if the member stops serving requests in the meantime.
+        let step = left.min(timing.attempt_timeout(0)).min(self.schedule.time_left(now));
+        (!step.is_zero()).then_some(step)
+    }
+
+    /// For [`Reach::Anywhere`]: call this before [`on_setback`](Self::on_setback). If the attempt has timed
+    /// out at a backlogged member, the request stays with that member or is shed.
+    pub fn check_backlog(&mut self, setback: &Setback, contacts: &Contacts, timing: &Timing, now: Time) {
+        let Setback::Failed(Failure::Replica(error)) = setback else { return };
+        let (replicated::Error::NotApplied(cause) | replicated::Error::Unknown(cause)) = *error;
+        let Some(member) = self.turns.member().filter(|_| cause == Cause::TimedOut) else { return };
+        let Some(latency) = contacts.backlog(member, timing, now) else { return };
+        self.turns.excuse();
+        // The member has shed this request. A retry costs nothing while it waits in our own replica's queue,
+        // but to reach another node's queue it would have to cross the network again.
+        let is_shed_remotely = *error == replicated::Error::NotApplied(cause) && member != contacts.me();
+        self.is_shed = is_shed_remotely || latency > self.schedule.time_left(now);
     }
 
     /// For [`Reach::Here`]: returns a redirect if this node has no replica of `group`. It also redirects if

@@ -10,6 +10,7 @@ use super::rescue::{PLACEHOLDER, awaits_restore};
 use super::{Moved, Timing};
 use crate::id::{GroupId, NodeId};
 use crate::sharding::Layout;
+use crate::time::Time;
 
 /// What this node knows about the health of the other nodes. All requests on this node share one instance.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -27,6 +28,8 @@ pub struct Contacts {
     unreachable: BTreeSet<NodeId>,
     /// The silent node that we last asked for the map, so that silent nodes are tried in rotation.
     last_silent: Option<NodeId>,
+    /// For each node, the slowest attempt that it has recently served: how long it took, and when it ended.
+    slowest: BTreeMap<NodeId, (Duration, Time)>,
 }
 
 impl Contacts {
@@ -40,7 +43,12 @@ impl Contacts {
             silent: BTreeSet::new(),
             unreachable: BTreeSet::new(),
             last_silent: None,
+            slowest: BTreeMap::new(),
         }
+    }
+
+    pub(super) const fn me(&self) -> NodeId {
+        self.me
     }
 
     /// The last known leader of the map.
@@ -60,6 +68,29 @@ impl Contacts {
         } else {
             self.silent.insert(node);
         }
+    }
+
+    /// Records that an attempt at `node`, sent at `sent`, has returned the result of a client's request.
+    pub fn on_served(&mut self, node: NodeId, sent: Time, now: Time) {
+        let latency = now.since(sent);
+        let (slowest, at) = self.slowest.entry(node).or_insert((latency, now));
+        if latency >= *slowest || now.since(*at) >= *slowest {
+            *slowest = latency;
+            *at = now;
+        }
+    }
+
+    /// How long `node` currently takes to serve a request, or `None` if it has served none recently. A
+    /// measurement is valid for twice its own length, because a slow disk answers in batches that are about
+    /// that far apart. `on_served` replaces it after half of that time, so a busy node always has one.
+    pub(super) fn latency(&self, node: NodeId, now: Time) -> Option<Duration> {
+        let (latency, at) = *self.slowest.get(&node)?;
+        (now.since(at) < latency.saturating_mul(2)).then_some(latency)
+    }
+
+    /// The latency of `node`, if it is backlogged (see `attempts.rs`).
+    pub(super) fn backlog(&self, node: NodeId, timing: &Timing, now: Time) -> Option<Duration> {
+        self.latency(node, now).filter(|latency| *latency >= timing.attempt_timeout(0))
     }
 
     /// Records which members of `group` this node currently `reaches`. A closed connection reveals a stopped
@@ -177,6 +208,16 @@ impl Turns {
     /// Whether `next` has chosen a member and `end` has not been called since.
     pub(super) const fn is_open(&self) -> bool {
         self.last.is_some()
+    }
+
+    /// The member that `next` has chosen, until its attempt ends.
+    pub(super) fn member(&self) -> Option<NodeId> {
+        self.last.map(|(_, node)| node)
+    }
+
+    /// Ends the attempt without counting a failure, so that the member keeps its rank.
+    pub(super) const fn excuse(&mut self) {
+        self.last = None;
     }
 
     /// Records whether the chosen member has answered. If it has, we reset its failures to 0 and the counts
