@@ -9,6 +9,7 @@
 // | file | concern |
 // |---|---|
 // | `commands.rs` | what a node checks and chooses before it sends a command |
+// | `put_window.rs` | how many bytes of large writes may be in flight |
 // | `renewals.rs` | batches of renewals, and what their results mean |
 // | `watchers.rs`, `range_index.rs` | the cursors of watches, and which of them a write concerns |
 // | `watchers/compaction.rs` | which watches a compaction ends |
@@ -22,6 +23,7 @@ mod dispenser;
 mod follower;
 mod mark;
 mod ownership;
+mod put_window;
 mod range_index;
 mod renewals;
 mod runs;
@@ -34,6 +36,7 @@ pub use dispenser::{Dispenser, granted_range};
 pub use follower::{Follower, decode_setting, encode_setting};
 pub use mark::WorkerMark;
 pub use ownership::{Ownership, Report};
+pub use put_window::{PutStep, PutWindow};
 pub use renewals::{RenewalBatch, RenewalQueue, is_alive, keep_alive_interval, renewal_result};
 pub use runs::{ClaimedRun, JobAbsence, JobClaim, JobStep, pause_of_runner};
 pub use watchers::{Unread, WatchId, Watchers};

@@ -1,89 +1,94 @@
 //! Limits how many requests a node has in flight. Further requests wait in FIFO order. There is one such
-//! queue, called a *lane*, each for writes, linearizable reads and local reads.
+//! queue, a [`Lane`], each for writes, linearizable reads and local reads.
 //!
 //! Without this, a burst would fill the replica's table of pending requests and the session's window of
 //! command numbers. Rejected requests would then retry in arbitrary order, and the renewals of held locks
 //! would be rejected along with them. Renewals bypass these queues, so the limit leaves capacity for them.
+//!
+//! A large write first passes a fourth lane, which counts bytes. [`PutWindow`] makes the decisions for it.
 
-use core::future::poll_fn;
-use core::task::{Poll, Waker};
-use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use super::KeyspaceNode;
+use crate::driver::adapter::lane::{Lane, Ticket};
 use crate::driver::runtime::lock;
+use crate::internal::coordination::{PutStep, PutWindow};
+use crate::replicated::{Cause, Error};
+use crate::time::Time;
 
 /// How many requests each lane admits at a time. The three lanes together stay below the defaults of
 /// `max_pending_requests` and `limits.requests`.
-const WIDTH: usize = 1024;
+pub(super) const WIDTH: usize = 1024;
 
-/// A fair semaphore for one kind of request.
-#[derive(Default)]
-pub(super) struct Lane(Mutex<Traffic>);
-
-#[derive(Default)]
-struct Traffic {
-    admitted: usize,
-    waiting: BTreeMap<u64, Waker>,
-    last_number: u64,
+/// The lane of large writes, and the window that sets its capacity.
+pub(super) struct LargeWrites {
+    lane: Lane,
+    window: Mutex<PutWindow>,
 }
 
-/// A request's position in a lane, either waiting or admitted. Dropping an admitted ticket passes its slot to
-/// the next waiter.
-pub(super) struct Ticket<'a> {
-    lane: &'a Lane,
-    number: u64,
+impl LargeWrites {
+    pub(super) fn new() -> Self {
+        Self { lane: Lane::new(0), window: Mutex::default() }
+    }
+
+    fn adjust_lane(&self, now: Time) {
+        let window = *lock(&self.window);
+        self.lane.adjust(window.capacity(now), window.is_shedding(now));
+    }
+}
+
+/// A large write that waits or is in flight. Dropping it reports its outcome to the window, even if its task
+/// was cancelled.
+pub(super) struct LargeWrite<'a> {
+    node: &'a KeyspaceNode,
+    ticket: Ticket<'a>,
+    bytes: usize,
+    pub(super) has_succeeded: bool,
+}
+
+impl Drop for LargeWrite<'_> {
+    fn drop(&mut self) {
+        let large_writes = &self.node.shared.large_writes;
+        let now = self.node.now();
+        if self.has_succeeded {
+            lock(&large_writes.window).on_success(self.bytes, now);
+        } else {
+            lock(&large_writes.window).on_failure(now);
+        }
+        large_writes.adjust_lane(now);
+    }
 }
 
 impl KeyspaceNode {
     /// Waits for a free slot in `lane`. After a third of the retry timeout the request goes ahead anyway. The
     /// slots may be held by futures that their task is not polling, and waiting for those could deadlock.
     pub(super) async fn admit<'a>(&self, lane: &'a Lane) -> Ticket<'a> {
-        let (ticket, waits) = lane.join();
-        if waits {
-            let turn = poll_fn(|cx| ticket.poll_turn(cx.waker().clone()));
-            self.timeout(self.retry_timeout / 3, turn).await;
+        let ticket = lane.join(1);
+        if ticket.ahead.is_some() {
+            self.timeout(self.retry_timeout / 3, ticket.turn()).await;
         }
         ticket
     }
-}
 
-impl Lane {
-    /// Takes a ticket. Also returns whether the lane is full, so that the ticket must wait.
-    fn join(&self) -> (Ticket<'_>, bool) {
-        let mut traffic = lock(&self.0);
-        traffic.last_number += 1;
-        let (number, waits) = (traffic.last_number, traffic.admitted == WIDTH);
-        if waits {
-            traffic.waiting.insert(number, Waker::noop().clone());
-        } else {
-            traffic.admitted += 1;
+    /// Waits until a large write of `bytes` may be sent.
+    pub(super) async fn admit_large(&self, bytes: usize) -> Result<LargeWrite<'_>, Error> {
+        let large_writes = &self.shared.large_writes;
+        let joined = self.now();
+        large_writes.adjust_lane(joined);
+        let ticket = large_writes.lane.join(bytes);
+        let write = LargeWrite { node: self, ticket, bytes, has_succeeded: false };
+        let mut is_admitted = write.ticket.ahead.is_none();
+        while !is_admitted && !self.is_stopped() {
+            let step = lock(&large_writes.window).next(joined, self.retry_timeout, self.now());
+            match step {
+                PutStep::Wait(timeout) => {
+                    is_admitted = self.timeout(timeout, write.ticket.turn()).await.is_some()
+                }
+                PutStep::Bypass => return Ok(write),
+                PutStep::Fail => return Err(Error::NotApplied(Cause::TimedOut)),
+            }
         }
-        (Ticket { lane: self, number }, waits)
-    }
-}
-
-impl Ticket<'_> {
-    // A waker runs the user's code, which could call back into the node. So we clone, wake and drop wakers
-    // only while the lock is not held.
-    fn poll_turn(&self, mut waker: Waker) -> Poll<()> {
-        let mut traffic = lock(&self.lane.0);
-        let Some(stored) = traffic.waiting.get_mut(&self.number) else { return Poll::Ready(()) };
-        core::mem::swap(stored, &mut waker);
-        Poll::Pending
-    }
-}
-
-impl Drop for Ticket<'_> {
-    fn drop(&mut self) {
-        let mut traffic = lock(&self.lane.0);
-        if let Some(_waker) = traffic.waiting.remove(&self.number) {
-            drop(traffic);
-        } else if let Some((_, successor)) = traffic.waiting.pop_first() {
-            drop(traffic);
-            successor.wake();
-        } else {
-            traffic.admitted -= 1;
-        }
+        lock(&large_writes.window).on_admission(self.now());
+        Ok(write)
     }
 }

@@ -6,13 +6,14 @@ use core::time::Duration;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::admission::Lane;
+use super::admission::{LargeWrites, WIDTH};
 use super::backlog::Backlog;
 use super::leases::Renewal;
 use super::session::Sessions;
 use super::watch::Watches;
 use crate::coordination::UnixMillis;
 use crate::coordination::keyspace::Keyspace;
+use crate::driver::adapter::lane::Lane;
 use crate::driver::adapter::running::{RunningNode, forward_lifecycle, forward_probes};
 use crate::driver::event_loop::error::{NodeError, StartError};
 use crate::driver::runtime::monitor::{Monitor, block_for};
@@ -46,6 +47,7 @@ pub(super) struct Shared {
     pub(super) renewals: Monitor<RenewalQueue<Renewal>>,
     pub(super) watches: Monitor<Watches>,
     pub(super) writes: Lane,
+    pub(super) large_writes: LargeWrites,
     pub(super) reads: Lane,
     pub(super) local_reads: Lane,
     pub(super) backlog: Monitor<Backlog>,
@@ -127,9 +129,10 @@ impl KeyspaceNode {
             sessions: Monitor::new(Sessions::new(client)),
             renewals: Monitor::default(),
             watches: Monitor::default(),
-            writes: Lane::default(),
-            reads: Lane::default(),
-            local_reads: Lane::default(),
+            writes: Lane::new(WIDTH),
+            large_writes: LargeWrites::new(),
+            reads: Lane::new(WIDTH),
+            local_reads: Lane::new(WIDTH),
             backlog: Monitor::default(),
         });
         let node = Self { shared, retry_timeout, owner };
@@ -145,6 +148,10 @@ impl KeyspaceNode {
     /// A handle of the same node whose requests begin no further attempt after `timeout`. One attempt takes at most
     /// [`request_timeout`](crate::replicated::Config::request_timeout). The default is three times that. In a burst, a request
     /// first waits for its turn, at most for a third of `timeout`.
+    ///
+    /// A write that puts more than 1 KiB also waits while its node has too many bytes in flight, so that a burst does not delay the
+    /// renewals of locks. The limit is 128 KiB, plus what the node has written in the last one or two seconds. Such a write fails as
+    /// [`NotApplied`](crate::replicated::Error::NotApplied) if it has waited for four thirds of `timeout`.
     #[must_use]
     pub fn with_retry_timeout(&self, timeout: Duration) -> Self {
         Self { retry_timeout: timeout, ..self.clone() }

@@ -8,7 +8,7 @@ use super::{CoordinationError, KeyspaceCall, KeyspaceNode};
 use crate::coordination::keyspace::{Answer, Command, Outcome, Query};
 use crate::driver::adapter::retry::retry;
 use crate::driver::runtime::{lock, random};
-use crate::internal::coordination::{STOPPED, check_depth, needs_lease_id, with_lease_id};
+use crate::internal::coordination::{PutWindow, STOPPED, check_depth, needs_lease_id, with_lease_id};
 use crate::replicated::Error;
 use crate::replicated::client::{Attempts, RetryTiming};
 
@@ -75,6 +75,10 @@ impl KeyspaceNode {
         if let Command::Txn(txn) = &command {
             check_depth(txn)?;
         }
+        let mut large = match PutWindow::large_bytes(&command) {
+            Some(bytes) => Some(self.admit_large(bytes).await?),
+            None => None,
+        };
         let _ticket = self.admit(&self.shared.writes).await;
         if self.is_stopped() {
             return Err(STOPPED.into());
@@ -90,6 +94,9 @@ impl KeyspaceNode {
         };
         let result = self.repeat(Attempts::numbered(), attempt).await;
         write.result = result.as_ref().map(drop).map_err(|error| *error);
+        if let Some(large) = &mut large {
+            large.has_succeeded = result.is_ok();
+        }
         Ok(result??)
     }
 
