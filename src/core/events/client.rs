@@ -37,6 +37,7 @@ pub use append::Appender;
 pub use backlog::{Backlog, Budget, Results, Sender};
 pub use call::{
     Call, Next, Outcome, RETRY_TIMING, STOPPED, Stepped, WriteError, answers, attempts_of, may_pass,
+    queue_timeout,
 };
 pub use consumer::{Fetched, Fetching, Prefetch, Readiness, Turn};
 pub use cursor::{Follower, PositionCheck, RangeRead};

@@ -2,23 +2,25 @@
 //! `core/events/client`. This file has the loop that steps them and performs their calls.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
 use super::EventReply;
 use super::background::Background;
 use super::wakeups::Watch;
+use crate::driver::adapter::lane::Ticket;
 use crate::driver::adapter::retry::retry;
 use crate::driver::adapter::running::{RunningNode, forward_lifecycle, forward_probes};
 use crate::driver::event_loop::error::{NodeError, StartError};
+use crate::driver::runtime::lock;
 use crate::driver::service::{BackupError, Reply, Restored, Service, Setup, alone};
 use crate::events::{EventCommand, EventLog, EventQuery};
 use crate::id::ClusterId;
-use crate::internal::events::{Call, Next, Outcome, RETRY_TIMING, Stepped, attempts_of};
+use crate::internal::events::{Call, Next, Outcome, RETRY_TIMING, Stepped, attempts_of, queue_timeout};
 use crate::internal::versions::LAST_LEVEL_OF_VERSION_0;
 use crate::raft::Index;
-use crate::replicated::Error;
 use crate::replicated::client::Attempts;
+use crate::replicated::{Cause, Error};
 
 /// The handle of an event store. Clones refer to the same node, which stops when the last one is dropped.
 ///
@@ -281,12 +283,24 @@ impl EventNode {
 
     async fn write(&self, command: EventCommand) -> Result<Outcome, Error> {
         let mut attempts = attempts_of(&command);
-        let attempt = || {
+        let Background { executor, refused_writes, .. } = &*self.background;
+        let queued: Mutex<Option<Ticket<'_>>> = Mutex::new(None);
+        let attempt = || async {
+            let ticket = lock(&queued).take();
+            if let Some(ticket) = ticket {
+                executor.timeout(queue_timeout(ticket.ahead.unwrap_or(0)), ticket.turn()).await;
+            }
             let has_ticket = self.is_for_accepted.load(Ordering::Relaxed);
             let write = if has_ticket { Service::write_accepted } else { Service::write };
-            write(&self.service, self.upgraded(command.clone()))
+            let result = write(&self.service, self.upgraded(command.clone())).await;
+            if matches!(result, Err(Error::NotApplied(Cause::Full))) {
+                *lock(&queued) = Some(refused_writes.join(1));
+            } else {
+                refused_writes.admit_one();
+            }
+            result
         };
-        let response = retry(&self.background.executor, RETRY_TIMING, &mut attempts, attempt).await?;
+        let response = retry(executor, RETRY_TIMING, &mut attempts, attempt).await?;
         Ok(Outcome::Written { command, response, is_in_doubt: attempts.is_in_doubt() })
     }
 }

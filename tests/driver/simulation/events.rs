@@ -8,6 +8,7 @@ mod flush;
 mod idle_consumers;
 mod lost_replies;
 mod operators;
+mod overload;
 mod queues;
 mod stops;
 mod store;

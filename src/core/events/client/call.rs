@@ -15,6 +15,17 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// The retry schedule of every call: pauses of 20 ms between attempts, for up to 10 s.
 pub const RETRY_TIMING: RetryTiming = RetryTiming::new(Duration::from_secs(10)).with_pauses(PAUSE, PAUSE);
 
+/// How long a write that a full node has refused waits for another write to finish, if `ahead` refused writes
+/// are already waiting. The timeout is a fallback, for example if the node is full of reads. It grows with the
+/// queue, so that the retries of a long queue cost little more than those of a short one.
+pub fn queue_timeout(ahead: usize) -> Duration {
+    const WRITES_PER_PAUSE: usize = 64;
+    const MAX_PAUSES: u32 = 50;
+
+    let pauses = u32::try_from(ahead / WRITES_PER_PAUSE).unwrap_or(u32::MAX);
+    PAUSE.saturating_mul(pauses.min(MAX_PAUSES))
+}
+
 /// The error for work that was rejected because the node is stopping or has stopped.
 pub const STOPPED: Error = Error::NotApplied(Cause::Stopped);
 

@@ -1,0 +1,33 @@
+//! More appends than a node accepts at a time.
+
+use quorate::driver::events::EventNode;
+use quorate::events::{ExpectedVersion, NewEvent};
+use quorate::testing::simulation::Fault;
+
+use super::fixture::{MOMENT, cluster_with, scripted};
+
+const ACCEPTED: usize = 250;
+const APPENDS: usize = 1500;
+
+/// If each waiting append polled, the node would refuse them some 50,000 times.
+#[test]
+fn refused_appends_wait_without_polling() {
+    scripted().run(async |sim| {
+        let node = cluster_with(sim, 1, |setup| setup.options.limits.requests = ACCEPTED).any();
+        let import = async |handle: &EventNode| {
+            let append = || handle.append("s", ExpectedVersion::Any, [NewEvent::new("Counted", "")]);
+            append().await.unwrap();
+            sim.inject(Fault::SlowDisk(node.host(), MOMENT));
+            let began = sim.now();
+            // The node's background task retries an append whose reply is dropped.
+            (0..APPENDS).for_each(|_| drop(append()));
+            while !handle.stream_version("s").await.is_ok_and(|version| version.0 > APPENDS as u64) {
+                sim.sleep(MOMENT).await;
+            }
+            let refusals = handle.health().failed_requests["full"];
+            assert!(refusals < 12_000, "{refusals} refusals");
+            assert!(sim.now() - began < 20 * MOMENT, "{:?}", sim.now() - began);
+        };
+        node.call(import).await.unwrap();
+    });
+}
