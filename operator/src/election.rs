@@ -3,14 +3,12 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
+use clap::{ArgMatches, Args, Command, FromArgMatches};
 use quorate::driver::service::Setup;
 use quorate::time::Delay;
 
-/// The id of this argument in clap. It is not a valid Rust identifier, so it cannot clash with an id derived
-/// from a field of the program's own options.
-const ID: &str = "quorate-election-timeout";
-const NAME: &str = "election-timeout";
+use crate::time_option::ELECTION_TIMEOUT;
+
 /// The allowed values of the option. The upper limit keeps the derived `request_timeout` below
 /// `SILENCE_TIMEOUT`, so that a command gets the node's error before it gives up waiting.
 const PERMITTED: RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(10);
@@ -64,10 +62,7 @@ impl ElectionTimeout {
 
 impl Args for ElectionTimeout {
     fn augment_args(command: Command) -> Command {
-        let option = Arg::new(ID).long(NAME).value_name("TIME").value_parser(parse).help(HELP);
-        // The program may have its own option with this name, and may add it after ours. So defer the check
-        // for a clash until all options are known.
-        command.arg(option).defer(yield_to_program)
+        ELECTION_TIMEOUT.add_to(command, PERMITTED, HELP)
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -77,33 +72,11 @@ impl Args for ElectionTimeout {
 
 impl FromArgMatches for ElectionTimeout {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        Ok(Self(matches.get_one(ID).copied()))
+        Ok(Self(ELECTION_TIMEOUT.value(matches)))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        self.0 = matches.get_one(ID).copied().or(self.0);
+        self.0 = ELECTION_TIMEOUT.value(matches).or(self.0);
         Ok(())
     }
-}
-
-/// If the program has its own `--election-timeout`, renames and hides ours. Two options with the same name
-/// would make clap panic.
-fn yield_to_program(command: Command) -> Command {
-    let has_name = |option: &Arg| {
-        option.get_long() == Some(NAME) || option.get_all_aliases().is_some_and(|all| all.contains(&NAME))
-    };
-    let is_taken = command.get_arguments().any(|option| option.get_id() != ID && has_name(option));
-    if is_taken { command.mut_arg(ID, |option| option.long(ID).hide(true)) } else { command }
-}
-
-/// Parses a duration such as `500ms` or `1.5s`, which must be within `PERMITTED`. A number without a unit
-/// means milliseconds.
-fn parse(text: &str) -> Result<Duration, String> {
-    let time = match text.strip_suffix("ms").unwrap_or(text).parse() {
-        Ok(millis) => Some(Duration::from_millis(millis)),
-        Err(_) => text.strip_suffix('s').and_then(|it| Duration::try_from_secs_f64(it.parse().ok()?).ok()),
-    };
-    time.filter(|time| PERMITTED.contains(time)).ok_or_else(|| {
-        format!("give a time from {:?} to {:?}, such as 500ms or 1.5s", PERMITTED.start(), PERMITTED.end())
-    })
 }

@@ -38,6 +38,7 @@ mod operated;
 mod output;
 mod protocol;
 mod report;
+mod request_timeout;
 mod restore;
 #[cfg(feature = "saga")]
 mod sagas;
@@ -47,6 +48,7 @@ mod shards;
 mod signals;
 mod socket;
 mod status;
+mod time_option;
 mod upload;
 
 use quorate::driver::service::Served;
@@ -62,6 +64,7 @@ pub use http::Monitoring;
 pub use members::Members;
 pub use node::{Init, NodeArgs, NodeOptions, Run};
 pub use operated::{Operated, ask_node};
+pub use request_timeout::RequestTimeout;
 pub use restore::{Recover, Restore};
 #[cfg(feature = "saga")]
 pub use sagas::{SagaAdmin, SagaCommand};

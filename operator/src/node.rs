@@ -13,7 +13,9 @@ use quorate::durable::RecoverError;
 use quorate::id::{ClusterId, NodeId};
 
 use crate::output::{log_event, print};
-use crate::{ElectionTimeout, Error, Monitoring, Server, exit_on_early_signals, stop_on_signals};
+use crate::{
+    ElectionTimeout, Error, Monitoring, RequestTimeout, Server, exit_on_early_signals, stop_on_signals,
+};
 
 /// The command-line options that describe a node. To add options or change limits, flatten [`NodeArgs`] into a type of your own.
 pub trait NodeOptions: clap::Args {
@@ -27,7 +29,7 @@ pub trait NodeOptions: clap::Args {
     fn setup(&self) -> Result<Setup, Error>;
 }
 
-/// The usual options of a node: its directory, ids, addresses, election timeout and certificate.
+/// The usual options of a node: its directory, ids, addresses, timeouts and certificate.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
 #[group(skip)]
 pub struct NodeArgs {
@@ -63,6 +65,8 @@ pub struct NodeArgs {
     stay_at_version: Option<u32>,
     #[command(flatten)]
     election_timeout: ElectionTimeout,
+    #[command(flatten)]
+    request_timeout: RequestTimeout,
     /// Switches on mutual TLS between the nodes: the authority that signs their certificates, as PEM.
     #[cfg(feature = "tls")]
     #[arg(long, value_name = "FILE", requires_all = ["tls_cert", "tls_key"])]
@@ -79,6 +83,15 @@ pub struct NodeArgs {
     #[cfg(feature = "tls")]
     #[arg(long, value_name = "MODE", requires = "tls_ca")]
     tls_mode: Option<TlsMode>,
+}
+
+impl NodeArgs {
+    /// The option `--request-timeout`. [`setup`](NodeOptions::setup) applies it, so only a node with shards needs this, for
+    /// `RequestTimeout::apply_to_shards`.
+    #[must_use]
+    pub const fn request_timeout(&self) -> RequestTimeout {
+        self.request_timeout
+    }
 }
 
 impl NodeOptions for NodeArgs {
@@ -99,6 +112,7 @@ impl NodeOptions for NodeArgs {
         setup.config.max_level = self.stay_at_level.unwrap_or(setup.config.max_level);
         setup.config.max_version = self.stay_at_version.unwrap_or(setup.config.max_version);
         self.election_timeout.apply(&mut setup);
+        self.request_timeout.apply(&mut setup);
         if let Some(listen) = self.listen {
             setup = setup.listen_on(listen);
         }

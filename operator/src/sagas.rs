@@ -70,10 +70,10 @@ impl<N: NodeOptions> Run<N> {
             let problem = "--stay-at-version is set, but each saga has its own version: use --stay-at-level";
             return Err(Error::Invalid(problem.to_owned()));
         }
-        // A long `--election-timeout` raises the node's `request_timeout`, and saga requests must wait as
-        // long. Raise ours to match, unless the program has set its own value.
+        // `--request-timeout` sets the node's `request_timeout`, and a long `--election-timeout` raises it.
+        // Saga requests follow it, unless the program has set its own value. Both defaults are equal.
         if setup.request_timeout == Setup::new().request_timeout {
-            setup.request_timeout = setup.request_timeout.max(node.config.request_timeout);
+            setup.request_timeout = node.config.request_timeout;
         }
         let me = node.options.identity.node;
         log_opening(me, directory);

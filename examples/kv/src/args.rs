@@ -10,8 +10,8 @@ use clap::{Args, CommandFactory, Error, Parser, ValueEnum, value_parser};
 use quorate::driver::{Endpoint, TlsMode};
 use quorate::id::{ClusterId, NodeId};
 use quorate_operator::{
-    Backup, Certificates, ElectionTimeout, Members, Monitoring, Recover, Restore, Salvage, ShardAdmin,
-    Status, Verify,
+    Backup, Certificates, ElectionTimeout, Members, Monitoring, Recover, RequestTimeout, Restore, Salvage,
+    ShardAdmin, Status, Verify,
 };
 
 /// The default of `--compact-after`.
@@ -248,6 +248,8 @@ pub(crate) struct NodeArgs {
     pub(crate) stay_at_version: Option<u32>,
     #[command(flatten)]
     pub(crate) election_timeout: ElectionTimeout,
+    #[command(flatten)]
+    pub(crate) request_timeout: RequestTimeout,
     /// Mutual TLS between the nodes: a PEM file with the authority of their certificates. See `kv certificates`.
     #[arg(long, value_name = "FILE", requires_all = ["tls_cert", "tls_key"])]
     pub(crate) tls_ca: Option<PathBuf>,

@@ -41,6 +41,7 @@ pub(crate) fn setup(args: &NodeArgs, cluster: Option<ClusterId>) -> Result<Setup
     // What stays in the log behind a snapshot is less than what a snapshot replaces, for commands of 100 bytes and more.
     raft.trailing_entries = raft.trailing_entries.min(args.compact_after / 100);
     args.election_timeout.apply(&mut setup);
+    args.request_timeout.apply(&mut setup);
     Ok(setup)
 }
 

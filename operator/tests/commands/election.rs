@@ -65,7 +65,7 @@ fn a_program_keeps_its_own_election_timeout() {
 
     Own::command().debug_assert();
     let help = Own::command().render_help().to_string();
-    assert!(!help.contains("<TIME>"), "{help}");
+    assert!(!help.contains("election-timeout <TIME>"), "{help}");
     assert_contains(&Options::command().render_help().to_string(), "--election-timeout <TIME>");
 
     let own = Own::try_parse_from(format!("{NODE} --election-timeout 7").split(' ')).unwrap();

@@ -8,6 +8,7 @@ mod election;
 #[cfg(target_os = "linux")]
 mod hosts;
 mod members;
+mod request_timeout;
 mod running;
 #[cfg(feature = "saga")]
 mod sagas;

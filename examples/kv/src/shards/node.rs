@@ -98,6 +98,7 @@ fn launch(
     let request_timeout = setup.service.config.request_timeout;
     setup.timing.request_timeout = setup.timing.request_timeout.max(request_timeout);
     setup.timing.stuck_after = setup.timing.stuck_after.max(request_timeout);
+    args.request_timeout.apply_to_shards(&mut setup);
     if *restoring {
         setup = setup.restoring();
     }

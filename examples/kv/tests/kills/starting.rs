@@ -52,6 +52,15 @@ fn the_election_timeout_scales_the_defaults_of_kv() {
 }
 
 #[test]
+fn the_request_timeout_overrides_a_derived_one() {
+    let node = "node --id 1 --dir d --listen 127.0.0.1:1 --client 127.0.0.1:2";
+    let line = format!("{node} --request-timeout 2s --election-timeout 2s");
+    let Ok(Invocation::Node(run)) = parsed(&line) else { panic!("{line} is refused") };
+    let config = crate::setup::setup(&run.node, None).unwrap().config;
+    assert_eq!([config.request_timeout, config.retry_interval].map(|time| time.as_millis()), [2000, 100]);
+}
+
+#[test]
 fn a_request_outlasts_the_wait_for_a_hung_voter() {
     for option in ["", " --election-timeout 1s", " --election-timeout 2s"] {
         let line = format!("node --id 1 --dir d --listen 127.0.0.1:1 --client 127.0.0.1:2{option}");
