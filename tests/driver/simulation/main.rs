@@ -6,6 +6,7 @@
 mod admission;
 #[cfg(any(
     feature = "coordination",
+    feature = "sharding",
     all(feature = "histories", any(feature = "leaderless", feature = "raft"))
 ))]
 mod bursts;
