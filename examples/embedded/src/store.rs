@@ -13,7 +13,9 @@ use std::path::{Path, PathBuf};
 use quorate::durable::{DurableState, Record, RecoverError};
 use quorate::id::{CellId, LogId};
 use quorate::wire::{DecodeError, decode_from_storage, encode_for_storage};
-use redb::{Database, ReadableDatabase, ReadableTable, Table, TableDefinition, WriteTransaction};
+use redb::{
+    Database, DatabaseError, ReadableDatabase, ReadableTable, Table, TableDefinition, WriteTransaction,
+};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -61,12 +63,15 @@ impl Store {
     /// Opens an existing store. A missing one is an error, because a node that continued with an empty store
     /// would have forgotten its votes and the entries that it has acknowledged.
     pub fn open(path: &Path) -> Fallible<Self> {
-        let database = Database::open(path).map_err(|error| {
-            format!(
-                "cannot open {}: {error}. For a new node, create the store first. If a node has lost its \
+        let database = Database::open(path).map_err(|error| match error {
+            DatabaseError::DatabaseAlreadyOpen => {
+                format!("cannot open {}: it is in use. Stop the process that has it open", path.display())
+            }
+            other => format!(
+                "cannot open {}: {other}. For a new node, create the store first. If a node has lost its \
                  store, replace it by a node with a new id",
                 path.display()
-            )
+            ),
         })?;
         Ok(Self { database, path: fs::canonicalize(path)?, has_failed: false })
     }

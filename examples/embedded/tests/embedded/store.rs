@@ -91,6 +91,14 @@ fn a_store_that_is_in_use_emptied_or_missing_does_not_open() {
 }
 
 #[test]
+fn a_store_that_is_in_use_is_not_reported_as_lost() {
+    let open = Checked::create();
+    let message = Store::open(&file_in(&open.directory)).unwrap_err().to_string();
+    assert!(message.contains("in use"), "{message}");
+    assert!(!message.contains("replace"), "{message}");
+}
+
+#[test]
 fn a_load_returns_the_entries_before_a_corrupt_one() {
     let Checked { mut store, directory } = Checked::create();
     let entries = ["first", "to be corrupted", "third"].map(String::from).into_iter().collect();
