@@ -528,14 +528,28 @@ impl<S: DotStore> Crdt<S> {
     }
 
     /// Joins a patch. Returns false if it contained nothing new, or if this replica lacks events that the patch builds on.
+    /// [`Patch::follows`] distinguishes the two cases.
     pub fn join_patch(&mut self, patch: &Patch<S>) -> bool {
-        self.history.seen.is_superset(&patch.base) && self.merge(&patch.rest)
+        patch.follows(self) && self.merge(&patch.rest)
     }
 
     /// The events that this replica has. Two replicas with equal events have equal states.
     #[must_use]
     pub const fn seen(&self) -> &CausalContext {
         &self.history.seen
+    }
+}
+
+impl<S: DotStore> Patch<S> {
+    /// Whether `state` has all events that this patch builds on: the `base` that was passed to
+    /// [`Crdt::patch`].
+    ///
+    /// If not, [`join_patch`](Crdt::join_patch) ignores the patch. That happens if the patch was made for
+    /// another replica, or if `state` was restored from a backup after it had reported its events. Send
+    /// [`state.seen()`](Crdt::seen) again, and ask for a new patch.
+    #[must_use]
+    pub fn follows(&self, state: &Crdt<S>) -> bool {
+        state.seen().is_superset(&self.base)
     }
 }
 

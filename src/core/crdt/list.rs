@@ -96,6 +96,9 @@ pub enum ListOp<T> {
     ///
     /// The list changes exactly as by a [`Remove`](Self::Remove) for each item and then an [`Insert`](Self::Insert) for each value, in
     /// [one change](super::Crdt::apply_all). So replicas of every release join its delta.
+    ///
+    /// If changes of other replicas can arrive after you have read the list, as they do under the driver,
+    /// `index` may by then point at other items. Use [`List::splice_ops`] there.
     Splice {
         /// The index of the first removed item, and then of the first value.
         index: usize,

@@ -49,6 +49,6 @@ impl<S: Keys> Crdt<S> {
 
     /// As [`join_patch`](Self::join_patch), and [returns the changed keys](Self::join_reporting).
     pub fn join_patch_reporting(&mut self, patch: &Patch<S>) -> Vec<S::Key> {
-        if self.seen().is_superset(&patch.base) { self.merge_reporting(&patch.rest) } else { Vec::new() }
+        if patch.follows(self) { self.merge_reporting(&patch.rest) } else { Vec::new() }
     }
 }

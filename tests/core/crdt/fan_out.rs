@@ -190,3 +190,16 @@ fn a_configuration_without_a_fan_out_has_the_default() {
         "fan_out"
     );
 }
+
+/// Node 0 is the server, and node 12 the only connected client. In the relay tree, they are not neighbours.
+#[test]
+fn with_a_full_fan_out_a_client_reaches_its_server_immediately() {
+    let at_server = |mut network: Network<GCounter>| {
+        network.peers[1..12].iter_mut().for_each(|peer| peer.is_cut_off = true);
+        network.change(12, 1);
+        network.deliver(1000);
+        values(&network)[0]
+    };
+    assert_eq!(at_server(group(|_| ())), 0);
+    assert_eq!(at_server(group(|config| config.fan_out = 13)), 1);
+}

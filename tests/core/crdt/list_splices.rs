@@ -1,4 +1,6 @@
-//! A splice equals the single operations that it stands for.
+//! A splice equals the single operations that it stands for, and `splice_ops` replaces the items that were read.
+
+use std::ops::Range;
 
 use proptest::prelude::*;
 use quorate::crdt::{Crdt, Delta, List, ListOp, Refusal, Replica};
@@ -184,4 +186,85 @@ fn a_splice_adopts_a_place_that_awaits_its_dot() {
         list
     });
     assert_same(&spliced, &single);
+}
+
+/// Ann prepares a splice of `abcd`, and applies it after Bob's operation has arrived.
+fn splice_after(range: Range<usize>, values: &str, from_bob: ListOp<char>) -> String {
+    let [mut ann, mut bob] = replicas();
+    let mut text = Crdt::<List<char>>::default();
+    let _ = text.apply_all(&mut ann, "abcd".chars().map(ListOp::Push)).unwrap();
+    let ops = text.splice_ops(range, values.chars()).unwrap();
+    text.join(&text.clone().apply(&mut bob, from_bob).unwrap());
+    let _ = text.apply_all(&mut ann, ops).unwrap();
+    text.iter().collect()
+}
+
+#[test]
+fn splice_ops_replace_the_items_that_were_read() {
+    let cases = [
+        (1..3, "XY", ListOp::Insert(0, '-'), "-aXYd"),
+        (1..3, "XY", ListOp::Remove(0), "XYd"),
+        (1..3, "XY", ListOp::Remove(1), "aXYd"),
+        (1..3, "XY", ListOp::Insert(2, '-'), "aXY-d"),
+        (1..3, "", ListOp::Insert(0, '-'), "-ad"),
+        (2..4, "XY", ListOp::Push('-'), "abXY-"),
+        (0..0, "XY", ListOp::Remove(0), "XYbcd"),
+        (2..2, "XY", ListOp::Insert(0, '-'), "-abXYcd"),
+        (4..4, "XY", ListOp::Remove(0), "bcdXY"),
+        (0..4, "X", ListOp::Splice { index: 0, remove: 4, values: Vec::new() }, "X"),
+    ];
+    for (range, values, from_bob, expected) in cases {
+        assert_eq!(
+            splice_after(range.clone(), values, from_bob.clone()),
+            expected,
+            "{range:?}, {from_bob:?}"
+        );
+    }
+}
+
+#[test]
+fn a_keystroke_stays_with_the_word_that_is_being_typed() {
+    assert_eq!(splice_after(2..2, "X", ListOp::Insert(2, '-')), "abX-cd");
+    assert_eq!(splice_after(4..4, "X", ListOp::Push('-')), "abcdX-");
+}
+
+#[test]
+fn splice_ops_reject_a_range_outside_the_list() {
+    let [mut ann] = replicas();
+    let mut list = Numbers::default();
+    let _ = list.apply_all(&mut ann, list.splice_ops(0..0, [1, 2, 3]).unwrap()).unwrap();
+    for (start, end) in [(2, 4), (4, 4), (2, 1), (0, usize::MAX)] {
+        assert_eq!(list.splice_ops(start..end, [9]), Err(Refusal::OutOfRange), "{start}..{end}");
+    }
+    assert_eq!(list.splice_ops(3..3, []), Ok(Vec::new()));
+}
+
+#[test]
+fn a_paste_by_splice_ops_is_stored_as_a_run() {
+    let [mut ann] = replicas();
+    let mut text = Crdt::<List<u8>>::default();
+    for range in [0..0, 250..250, 100..110] {
+        let _ = text.apply_all(&mut ann, text.splice_ops(range, [7; 500]).unwrap()).unwrap();
+    }
+    let bytes = text.save().unwrap().len();
+    assert!(bytes < text.len() + 300, "{bytes}");
+}
+
+/// The guide to lists states this cost.
+#[test]
+fn a_removal_takes_bounded_memory_for_each_item() {
+    const ITEMS: usize = 10_000;
+
+    let [mut ann, bob, carl] = replicas();
+    let mut text = Crdt::<List<char>>::default();
+    let _ = text.apply(&mut ann, ListOp::Splice { index: 0, remove: 0, values: vec!['a'; ITEMS] }).unwrap();
+    let by_index = vec![ListOp::Splice { index: 0, remove: ITEMS, values: Vec::new() }];
+    let by_id = text.splice_ops(0..ITEMS, []).unwrap();
+    for (ops, mut author) in [(by_index, bob), (by_id, carl)] {
+        let mut text = text.clone();
+        let heap = allocation_counter::measure(|| drop(text.apply_all(&mut author, ops).unwrap()));
+        let bytes_per_item = heap.bytes_max / ITEMS as u64;
+        println!("{bytes_per_item} bytes for each item");
+        assert!(text.is_empty() && bytes_per_item < 220);
+    }
 }

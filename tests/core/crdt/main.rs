@@ -4,6 +4,8 @@
 
 #[cfg(feature = "wire")]
 mod backups;
+#[cfg(feature = "derive")]
+mod clients;
 mod clocks;
 mod convergence;
 #[cfg(feature = "wire")]

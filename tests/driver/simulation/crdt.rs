@@ -1,6 +1,7 @@
 //! Replicas of a CRDT.
 
 mod copies;
+mod editors;
 mod handle;
 mod limits;
 mod queue;

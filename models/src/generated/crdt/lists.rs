@@ -18,6 +18,7 @@ pub(super) const ORDER: Generator = Generator {
         repeat(run, 1, 100, order::edit_concurrently);
         repeat(run, 4, 15, order::edit_beside_a_removed_item);
         repeat(run, 2, 30, order::edit_during_collections);
+        repeat(run, 2, 20, order::splice_after_other_edits);
     },
 };
 

@@ -149,6 +149,47 @@ pub(super) fn edit_beside_a_removed_item(dice: &mut Dice, _: &mut Run) {
     }
 }
 
+/// Bob's insertions and removals arrive after Ann has read the list, and before she applies her splice.
+pub(super) fn splice_after_other_edits(dice: &mut Dice, _: &mut Run) {
+    let mut draw = |below| dice.index(below);
+    let [mut ann, mut bob] = replicas();
+    ann.expect_older_collectors(draw(2) == 0);
+    let mut list = Numbers::default();
+    let mut new_values = 0..;
+    for _ in 0..20 {
+        let read: Vec<usize> = list.iter().copied().collect();
+        let start = draw(read.len() + 1);
+        let end = read.len().min(start + draw(3));
+        let values: Vec<usize> = new_values.by_ref().take(draw(5)).collect();
+        let ops = list.splice_ops(start..end, values.clone()).unwrap();
+
+        let mut there = list.clone();
+        for value in new_values.by_ref().take(draw(4)) {
+            let index = draw(there.len() + 1);
+            let removes = index < there.len() && draw(3) == 0;
+            let op = if removes { ListOp::Remove(index) } else { ListOp::Insert(index, value) };
+            list.join(&there.apply(&mut bob, op).unwrap());
+        }
+        let _ = list.apply_all(&mut ann, ops).unwrap();
+
+        let shown: Vec<usize> = list.iter().copied().collect();
+        let others = shown.iter().filter(|value| !values.contains(value));
+        let kept = there.iter().filter(|value| !read[start..end].contains(value));
+        assert!(others.eq(kept), "a splice removes the items that were read, and no others");
+
+        let mut expected = read.clone();
+        expected.splice(start..end, values.clone());
+        expected.retain(|value| values.contains(value) || shown.contains(value));
+        let known = shown.iter().filter(|value| expected.contains(value));
+        assert!(
+            known.eq(&expected),
+            "the values of a splice are between the items that were around its range"
+        );
+        let is_adjacent = values.is_empty() || shown.windows(values.len()).any(|window| window == values);
+        assert!(is_adjacent, "the values of a splice stay together");
+    }
+}
+
 pub(super) fn edit_during_collections(dice: &mut Dice, _: &mut Run) {
     let mut draw = |below| dice.index(below);
     let [mut ann, mut bob] = replicas();

@@ -20,11 +20,14 @@ pub(super) fn split_runs(dice: &mut Dice, _: &mut Run) {
         let removed = draw(40).min(model.len() - start);
         let typed = draw(100);
         model.splice(start..start + removed, start..start + typed);
-        let ops = if draw(2) == 0 {
-            vec![ListOp::Splice { index: start, remove: removed, values: (start..start + typed).collect() }]
-        } else {
-            let insertions = (start..start + typed).map(|index| ListOp::Insert(index, index));
-            vec![ListOp::Remove(start); removed].into_iter().chain(insertions).collect()
+        let values = start..start + typed;
+        let ops = match draw(3) {
+            0 => vec![ListOp::Splice { index: start, remove: removed, values: values.collect() }],
+            1 => states[at].splice_ops(start..start + removed, values).unwrap(),
+            _ => {
+                let insertions = values.map(|index| ListOp::Insert(index, index));
+                vec![ListOp::Remove(start); removed].into_iter().chain(insertions).collect()
+            }
         };
         deltas.push(states[at].apply_all(&mut authors[at], ops).unwrap());
         assert!(states[at].iter().rev().eq(model.iter().rev()), "the list shows the edits");
@@ -58,7 +61,7 @@ pub(super) fn join_patches(dice: &mut Dice, _: &mut Run) {
     for _ in 0..60 {
         let [at, from, third] = [(); 3].map(|()| draw(4));
         let mut twin = states[at].clone();
-        match draw(8) {
+        match draw(9) {
             0 => states[at] = Crdt::from_saved(&twin.save().unwrap()).unwrap(),
             1 => {
                 let mut group = deltas[draw(deltas.len())].clone();
@@ -71,6 +74,18 @@ pub(super) fn join_patches(dice: &mut Dice, _: &mut Run) {
                 states[at].join_patch(&states[from].patch(&base));
                 twin.merge(&states[from]);
                 assert!(states[at] == twin, "a patch has the effect of a merge");
+            }
+            5 => {
+                // The patch is meant for a third replica, which may have more.
+                let base = states[third].seen().clone();
+                let patch = states[from].patch(&base);
+                let has_base = base.difference(twin.seen()).is_empty();
+                assert_eq!(patch.follows(&twin), has_base, "a patch follows the states that have its base");
+                if has_base {
+                    twin.merge(&states[from]);
+                }
+                states[at].join_patch(&patch);
+                assert!(states[at] == twin, "a patch is joined exactly if it follows");
             }
             _ => {
                 let ops = [(); 2].map(|()| if draw(2) == 0 { ListOp::Push(0) } else { ListOp::Remove(0) });
