@@ -2,6 +2,7 @@
 
 mod archive;
 mod backlog;
+mod children;
 mod cluster;
 mod distance;
 mod elections;

@@ -2,22 +2,13 @@
 
 use std::time::Duration;
 
-use quorate::driver::sagas::{Error, Failure, Filter, Refusal, Saga, Sagas, Setup, Status, Step, StepStatus};
+use quorate::driver::sagas::{Error, Failure, Refusal, Saga, Sagas, Setup, Status, Step, StepStatus};
 use quorate::saga::Cause;
-use quorate::testing::simulation::{Sim, Simulation};
+use quorate::testing::simulation::Sim;
 
 use super::cluster::open_all;
 use super::fixture::{HOUR, Log, done, eventually, needs_operator, ok, outcome, refusal};
 use super::{DIRECTORY, SECOND, crash, once};
-
-#[allow(dead_code, reason = "the doctest of the guide runs its main")]
-mod guide {
-    include!("guide_children.rs");
-
-    pub(super) fn definitions() -> (Saga<Trip>, Saga<String>) {
-        (trip(), stay())
-    }
-}
 
 /// Never succeeds. The input is the pause.
 fn poll(step: Step<Duration>) -> Result<(), Failure> {
@@ -186,39 +177,22 @@ fn a_step_awaits_a_saga_and_does_not_keep_its_node_running() {
     });
 }
 
+/// The sagas ask for a pause of an hour. Polls every 30 s, the default `max_backoff`, would be twice the rate, and
+/// a woken step would queue behind them.
 #[test]
-fn the_guide_shows_the_tested_children() {
-    assert!(include_str!("../../../../docs/guides/sagas.md").contains(include_str!("guide_children.rs")));
-}
+fn a_long_max_backoff_keeps_a_wake_prompt() {
+    const SAGAS: u32 = 60;
 
-#[test]
-#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
-fn children_end_as_their_parents_do_under_faults() {
-    const TRIPS: usize = 12;
-
-    Simulation::new(0..6).default_limits().run(async |sim| {
-        let nodes = sim.nodes(3, |boot| {
-            let (trip, stay) = guide::definitions();
-            let setup =
-                Setup::new().with(&trip).with(&stay).replicated(boot.cluster(), boot.me(), boot.members());
-            if boot.is_first() {
-                setup.create(boot.directory())?;
-            }
-            Ok(setup.start(boot.directory())?)
-        });
-        let (trip, _) = guide::definitions();
-        let travel = async |number: usize| {
-            sim.delay(20 * SECOND).await;
-            let (city, end) = [("Oslo", Status::Completed), ("Atlantis", Status::Compensated)][number % 2];
-            let cities = vec!["Rome".to_owned(), city.to_owned()];
-            let parent = nodes.retry(async |it| it.run(&trip, &number.to_string(), &cities).await).await;
-            assert_eq!(parent.status(), end, "{parent}");
-        };
-        sim.with_faults(sim.concurrently(TRIPS, travel)).await;
-        let all = nodes.retry(async |it| it.list(Filter::All, None, usize::MAX).await).await;
-        assert_eq!(all.len(), 3 * TRIPS);
-        for end in [Status::Completed, Status::Compensated] {
-            assert_eq!(all.iter().filter(|saga| saga.status() == end).count(), all.len() / 2, "{all:?}");
+    once(|sim| {
+        let saga = Saga::new("s").blocking_step_without_undo("poll", poll).rate(1, SECOND);
+        let saga = saga.policy(|policy| policy.max_backoff = HOUR);
+        let sagas = Setup::new().with(&saga).open(DIRECTORY).unwrap();
+        for key in 0..SAGAS {
+            ok(sagas.start(&saga, &key.to_string(), &HOUR));
         }
+        let before = calls_after(sim, (SAGAS + 10) * SECOND, &sagas, "0");
+        ok(sagas.wake("0", "poll"));
+        assert_eq!(calls_after(sim, 2 * SECOND, &sagas, "0"), before + 1);
+        assert_eq!(sagas.statistics().calls, u64::from(SAGAS) + 1);
     });
 }
