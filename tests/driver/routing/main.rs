@@ -6,6 +6,8 @@ mod cache;
 #[path = "../../core/routing/endpoints.rs"]
 mod endpoints;
 #[cfg(feature = "http")]
+mod guides;
+#[cfg(feature = "http")]
 mod outages;
 #[cfg(feature = "http")]
 mod restarts;
