@@ -67,7 +67,7 @@ pub use operated::{Operated, ask_node};
 pub use request_timeout::RequestTimeout;
 pub use restore::{Recover, Restore};
 #[cfg(feature = "saga")]
-pub use sagas::{SagaAdmin, SagaCommand};
+pub use sagas::{RecoverSagas, SagaAdmin, SagaCommand};
 pub use server::{Mounted, Server};
 #[cfg(feature = "sharding")]
 pub use shards::{Salvage, ShardAdmin, ShardOrder};

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use quorate::driver::service::{Progress, Served, Setup, Stage};
+use quorate::driver::service::{BackupError, Progress, RecoveryPlan, Served, Stage};
 use quorate::durable::Identity;
 
 use crate::backup::sync_directory;
@@ -42,11 +42,11 @@ impl<N: NodeOptions> Restore<N> {
 
     pub(crate) fn run_for<K: Kind>(&self, kind: K) -> Result<(), Error> {
         let (directory, setup) = (self.node.directory(), self.node.setup()?);
-        self.comparison.run::<K>(&setup, &self.backup, None)?;
+        self.comparison.run(None, |others| K::plan(&setup, &self.backup, others))?;
         if self.comparison.plan {
             return Ok(());
         }
-        conclude(&kind.restore(&setup, &self.backup, directory)?, &setup);
+        conclude(&kind.restore(&setup, &self.backup, directory)?, setup.options.identity);
         Ok(())
     }
 }
@@ -90,7 +90,8 @@ impl<N: NodeOptions> Recover<N> {
         // reading the sources, and even with `--plan`.
         let salvage = self.salvage.then(K::salvage).transpose()?;
         let (directory, setup) = (self.node.directory(), self.node.setup()?);
-        self.comparison.run::<K>(&setup, self.from.as_deref().unwrap_or(directory), self.backup.as_ref())?;
+        let chosen = self.from.as_deref().unwrap_or(directory);
+        self.comparison.run(self.backup.as_ref(), |others| K::plan(&setup, chosen, others))?;
         if self.comparison.plan {
             return Ok(());
         }
@@ -104,7 +105,7 @@ impl<N: NodeOptions> Recover<N> {
             Some(old) => recover(old, directory)?,
             None => recover_in_place(directory, recover)?,
         };
-        conclude(&report, &setup);
+        conclude(&report, setup.options.identity);
         Ok(())
     }
 }
@@ -113,10 +114,10 @@ impl<N: NodeOptions> Recover<N> {
 // not a doc comment, because clap would use that as the help text of those commands.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
 #[group(skip)]
-struct Comparison {
+pub(crate) struct Comparison {
     /// Shows the position and the age of each source, and changes nothing.
     #[arg(long)]
-    plan: bool,
+    pub(crate) plan: bool,
     /// The directory of another stopped node, or another backup. The command refuses if that is newer. Repeat it for each of them.
     #[arg(long, value_name = "PATH")]
     with: Vec<PathBuf>,
@@ -126,15 +127,20 @@ struct Comparison {
 }
 
 impl Comparison {
-    /// Compares the `chosen` source with the others and prints the result, if there are others or `--plan`
-    /// was given. Fails if another source is or may be newer, unless `--plan` or `--accept-loss` was given.
-    fn run<K: Kind>(&self, setup: &Setup, chosen: &Path, backup: Option<&PathBuf>) -> Result<(), Error> {
+    /// Calls `plan` to compare the chosen source with the others, and prints the result, if there are others or
+    /// `--plan` was given. Fails if another source is or may be newer, unless `--plan` or `--accept-loss` was
+    /// given.
+    pub(crate) fn run(
+        &self,
+        backup: Option<&PathBuf>,
+        plan: impl FnOnce(&[&PathBuf]) -> Result<RecoveryPlan, BackupError>,
+    ) -> Result<(), Error> {
         let others: Vec<_> = self.with.iter().chain(backup).collect();
         if others.is_empty() && !self.plan {
             return Ok(());
         }
         log("reading each source");
-        let plan = K::plan(setup, chosen, &others)?;
+        let plan = plan(&others)?;
         print(&plan);
         if self.plan || self.accept_loss { Ok(()) } else { plan.check().map_err(|newer| passed_over(&newer)) }
     }
@@ -143,7 +149,7 @@ impl Comparison {
 /// Recovers the store in `directory` into `DIR.new`, then renames the old one to `DIR.old` and moves the new
 /// one into its place. Nothing is renamed until the new store is complete, so a failed recovery leaves the
 /// old store where it was.
-fn recover_in_place(
+pub(crate) fn recover_in_place(
     directory: &Path,
     recover: impl FnOnce(&Path, &Path) -> Result<String, Error>,
 ) -> Result<String, Error> {
@@ -195,8 +201,7 @@ pub(crate) fn progress() -> impl FnMut(Stage, Progress) {
     move |stage, progress| ticker.show(format_args!("{stage}: {progress}"))
 }
 
-fn conclude(report: &impl Display, setup: &Setup) {
-    let Identity { cluster, node } = setup.options.identity;
+pub(crate) fn conclude(report: &impl Display, Identity { cluster, node }: Identity) {
     print(report);
     print(format_args!(
         "Next, start node {} without peers. Create each further node with `init --join`, start it, and run `members add`. All of \

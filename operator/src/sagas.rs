@@ -1,6 +1,7 @@
 //! The commands for a node of [sagas](quorate::driver::sagas).
 
 mod node;
+mod recover;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -17,6 +18,8 @@ use crate::{
 };
 use node::{SagaRequest, SagaView};
 
+pub use recover::RecoverSagas;
+
 /// The most sagas that a running node lists by default.
 const DEFAULT_LIMIT: usize = 100;
 
@@ -32,6 +35,7 @@ pub enum SagaCommand<N: NodeOptions = NodeArgs> {
     Sagas(SagaAdmin),
     #[cfg(feature = "tls")]
     Certificates(crate::Certificates),
+    Recover(RecoverSagas<N>),
 }
 
 impl<N: NodeOptions> SagaCommand<N> {
@@ -45,6 +49,7 @@ impl<N: NodeOptions> SagaCommand<N> {
             Self::Status(status) => status.run(),
             Self::Members(members) => members.run(),
             Self::Sagas(sagas) => sagas.run_with(&setup),
+            Self::Recover(recover) => recover.run(setup),
             #[cfg(feature = "tls")]
             Self::Certificates(certificates) => certificates.run(),
         }
@@ -87,7 +92,7 @@ impl<N: NodeOptions> Run<N> {
     }
 }
 
-/// Lists, shows, retries, resolves, cancels and gives up sagas, through any running node.
+/// Lists, shows, retries, resolves, cancels, gives up and releases sagas, through any running node.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
 pub struct SagaAdmin {
     /// The directory of a running node, or for `list` of a stopped one. It is required.
@@ -104,7 +109,7 @@ pub struct SagaAdmin {
 enum Action {
     /// Lists the sagas that have not ended, oldest first. If the node is stopped, it reads them from its store, and prints JSON.
     List {
-        /// Only those that need an operator: stuck or paused ones.
+        /// Only those that need an operator: stuck, paused or held ones.
         #[arg(long, conflicts_with = "all")]
         stuck: bool,
         /// Also the ended ones that are still retained.
@@ -129,12 +134,12 @@ enum Action {
         /// The step. By default, each one that is stuck.
         step: Option<String>,
     },
-    /// Records what the other system knows about a stuck step. The step is not called again.
+    /// Records what the other system knows about a stuck step, or about any step of a held saga. The step is not called again.
     #[command(group = clap::ArgGroup::new("finding").required(true))]
     Resolve {
         /// The key of the saga.
         key: String,
-        /// The stuck step.
+        /// The step.
         step: String,
         /// The step has happened. The saga continues.
         #[arg(long, group = "finding")]
@@ -153,14 +158,31 @@ enum Action {
     Cancel {
         /// The key of the saga.
         key: String,
+        /// Records that a held saga had turned to its compensation. It stays held.
+        #[arg(long)]
+        held: bool,
     },
     /// Gives up a stuck step for good. Effects may remain, which `show` names once the saga has ended.
     GiveUp {
         /// The key of the saga.
         key: String,
-        /// The stuck step. For a paused saga any step will do, and nothing is compensated.
+        /// The stuck step. For a paused or held saga any step will do, and nothing is compensated.
         step: String,
     },
+    /// Lets a saga continue that is held after `recover`. First record what the other systems have done for it.
+    Release {
+        /// The key of the saga.
+        #[arg(required_unless_present = "all", conflicts_with_all = ["all", "reconciled_up_to"])]
+        key: Option<String>,
+        /// Releases all held sagas up to a number. New sagas are still held.
+        #[arg(long, requires = "reconciled_up_to")]
+        all: bool,
+        /// Confirms that you have reconciled every held saga up to this number, as `list` prints it.
+        #[arg(long, value_name = "NUMBER")]
+        reconciled_up_to: Option<u64>,
+    },
+    /// Stops holding new sagas after `recover`. First start every saga that the old cluster may have run.
+    LiftHold,
 }
 
 impl SagaAdmin {
@@ -194,7 +216,17 @@ impl SagaAdmin {
             }
             Action::Show { key } => SagaRequest::Show { key },
             Action::Retry { key, step } => SagaRequest::Retry { key, step },
-            Action::Cancel { key } => SagaRequest::Cancel { key },
+            Action::Cancel { key, held: false } => SagaRequest::Cancel { key },
+            Action::Cancel { key, held: true } => SagaRequest::CancelHeld { key },
+            Action::Release { key: Some(key), .. } => SagaRequest::Release { key },
+            Action::Release { reconciled_up_to, .. } => {
+                return self.release_up_to(reconciled_up_to.unwrap_or(0));
+            }
+            Action::LiftHold => {
+                self.ask(&SagaRequest::LiftHold)?;
+                log("new sagas run again. Those that are held stay held: see `sagas list --stuck`");
+                return Ok(());
+            }
             Action::GiveUp { key, step } => SagaRequest::GiveUp { key, step },
         };
         self.ask(&request)?.iter().try_for_each(|saga| print(saga, self.form(with_steps)))
@@ -208,6 +240,14 @@ impl SagaAdmin {
         };
         let next_page = |after| first.take().unwrap_or_else(|| ask(after));
         print_pages(next_page, after, limit.unwrap_or(DEFAULT_LIMIT), self.form(headline))
+    }
+
+    fn release_up_to(&self, last: u64) -> Result<(), Error> {
+        while !self.ask(&SagaRequest::ReleaseUpTo { last })?.is_empty() {}
+        log(format_args!(
+            "released the held sagas up to number {last}, except any whose definition is missing: see `sagas list --stuck`"
+        ));
+        Ok(())
     }
 
     fn ask(&self, request: &SagaRequest) -> Result<Vec<SagaView>, Error> {

@@ -141,6 +141,13 @@ fn describe(event: &Event) -> String {
         }
         Event::NeedsOperator { description, .. } => format!("needs an operator: {description}"),
         Event::StepFailed { description, .. } => format!("a step has failed: {description}"),
+        Event::ArchiveNearlyFull { bytes, max_bytes, .. } => format!(
+            "will soon reject new sagas: the archive has {bytes} of {max_bytes} bytes. Raise max_archive_bytes, or shorten \
+             the retention"
+        ),
+        Event::ArchiveFull { bytes, max_bytes, .. } => format!(
+            "rejects new sagas: the archive has {bytes} of {max_bytes} bytes. Raise max_archive_bytes, or shorten the retention"
+        ),
         other => format!("{other:?}"),
     }
 }

@@ -43,6 +43,7 @@ pub mod on_raft {
 
 #[cfg(all(feature = "saga", feature = "raft", feature = "wire"))]
 pub mod gateway {
+    pub use crate::saga_on_raft::founding::{RecoveredSagas, recover_sagas};
     pub use crate::saga_on_raft::gateway::*;
 }
 
@@ -95,11 +96,28 @@ pub mod wire {
 
 #[cfg(feature = "saga")]
 pub mod saga {
+    use crate::durable::{Image, RecoverError};
+    use crate::id::ClusterId;
+    use crate::saga::workflow::{Cell, Engine, Entry, Member};
+
+    pub use crate::saga::workflow::archive::ArchivePressure;
     pub use crate::saga::workflow::calls::{AfterCall, CallTable};
     pub use crate::saga::workflow::failures::{NOT_YET, shortened};
     pub use crate::saga::workflow::lanes::LaneId;
 
-    pub fn retrying_sagas(engine: &crate::saga::workflow::Engine) -> impl Iterator<Item = (LaneId, usize)> {
+    pub const fn archive_pressure(engine: &Engine) -> ArchivePressure {
+        engine.archive_pressure()
+    }
+
+    pub fn hold_all(
+        old: Member,
+        image: &mut Image<Cell, Entry>,
+        cluster: ClusterId,
+    ) -> Result<usize, RecoverError> {
+        Engine::hold_all(old, image, cluster)
+    }
+
+    pub fn retrying_sagas(engine: &Engine) -> impl Iterator<Item = (LaneId, usize)> {
         engine.retrying_sagas()
     }
 

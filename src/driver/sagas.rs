@@ -13,6 +13,7 @@
 //! | set the timeout and the retries of a step | [`Policy`] |
 //! | poll, or await another saga | [`Failure::not_yet`], [`Sagas::wake`], [`Step::sagas`] |
 //! | find and resolve stuck sagas | [`Sagas::list`], [`Filter`], [`StepReport`], [`Resolution`] |
+//! | recover a cluster from its last disk (experimental) | `Setup::recover`, [`Status::Held`] |
 //! | monitor a node | [`SagaStatistics`], [`StepStatistics`] |
 //!
 //! # Example
@@ -55,6 +56,7 @@
 // | `encoded.rs`, `json.rs` | encodes the inputs, signals and results in requests |
 // | `statistics.rs`, `failures.rs` | metrics, and the first error of a step |
 // | `stopped.rs` | reads the store of a stopped node |
+// | `recovery.rs` | founds a new cluster from a surviving store, and releases its held sagas |
 // | `router.rs` | passes notices to the callers and the workers |
 // | `workers.rs` | runs functions on threads or on tokio, with timeouts |
 
@@ -64,6 +66,8 @@ mod error;
 mod failures;
 #[cfg(feature = "saga-json")]
 mod json;
+#[cfg(feature = "raft")]
+mod recovery;
 #[cfg(feature = "raft")]
 mod replica;
 mod report;
@@ -90,6 +94,9 @@ use crate::id::RequestId;
 use crate::saga::SagaId;
 use crate::saga::workflow::{Command, Remedy, Request, WallTime};
 
+#[cfg(feature = "raft")]
+#[doc(inline)]
+pub use crate::internal::gateway::RecoveredSagas;
 pub use crate::saga::workflow::{Filter, Refusal, Status};
 pub use crate::saga::{Cause, Policy, Resolution};
 pub use crate::time::Delay;
@@ -243,7 +250,7 @@ impl Sagas {
         reply
     }
 
-    /// Waits until the saga has ended. Fails with [`Error::NeedsOperator`] if it is stuck or paused, or becomes stuck.
+    /// Waits until the saga has ended. Fails with [`Error::NeedsOperator`] if it is stuck, paused or held, or becomes stuck.
     pub fn wait(&self, key: &str) -> Reply<Report> {
         self.ask(true, |id| Command::Get { id, key: key.into() })
     }
@@ -323,7 +330,7 @@ impl Sagas {
 
     /// Gives up a stuck step or compensation for good: see [`Remedy::GiveUp`]. [`Report::effects`] names what remains at the end.
     ///
-    /// To end a [paused](Status::Paused) saga without any compensation, name any of its steps.
+    /// To end a [paused](Status::Paused) or [held](Status::Held) saga without any compensation, name any of its steps.
     pub fn give_up(&self, key: &str, step: &str) -> Reply<Report> {
         self.remedy(key, step, Remedy::GiveUp)
     }

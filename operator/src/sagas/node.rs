@@ -30,6 +30,10 @@ pub enum SagaRequest {
     GiveUp { key: String, step: String },
     Complete { key: String, step: String, result: String },
     Resolve { key: String, step: String, resolution: Resolution },
+    CancelHeld { key: String },
+    Release { key: String },
+    ReleaseUpTo { last: u64 },
+    LiftHold,
 }
 
 /// A saga in the form that `--json` prints, without its input and results. Scripts depend on it, so fields
@@ -153,6 +157,10 @@ fn carry_out(sagas: &Sagas, request: SagaRequest) -> Result<Vec<Report>, sagas::
             sagas.complete_with_json(&sagas.get(&key).wait()?, &step, &result).wait()
         }
         SagaRequest::Resolve { key, step, resolution } => sagas.resolve(&key, &step, resolution).wait(),
+        SagaRequest::CancelHeld { key } => sagas.cancel_held(&key).wait(),
+        SagaRequest::Release { key } => sagas.release(&key).wait(),
+        SagaRequest::ReleaseUpTo { last } => return sagas.release_reconciled_up_to(SagaId(last)).wait(),
+        SagaRequest::LiftHold => return sagas.lift_hold().wait().map(|()| Vec::new()),
     };
     Ok(vec![report?])
 }
@@ -161,7 +169,8 @@ fn retry_all(sagas: &Sagas, key: &str) -> Result<Report, sagas::Error> {
     let report = sagas.get(key).wait()?;
     let mut steps = report.stuck();
     // A paused saga may have no stuck step. Retrying any one of its steps resumes it, so take the first.
-    if steps.is_empty() && report.status() == Status::Paused {
+    // A held saga rejects the retry, with an error that says why.
+    if steps.is_empty() && matches!(report.status(), Status::Paused | Status::Held) {
         steps.extend(report.state().outline.steps.first().map(|name| &**name));
     }
     let mut latest = None;

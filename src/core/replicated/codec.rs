@@ -82,7 +82,7 @@ pub struct Encoder<I> {
 }
 
 impl<I: PartSource> Encoder<I> {
-    pub(super) const fn new(parts: I, encoding: Encoding) -> Self {
+    pub(crate) const fn new(parts: I, encoding: Encoding) -> Self {
         Self { parts: Some(parts), encoding, bytes: VecDeque::new() }
     }
 
@@ -114,7 +114,7 @@ impl<I: PartSource> Encoder<I> {
     }
 
     /// The next chunk, and whether it is the last one. `None` if a part cannot be encoded.
-    pub(super) fn next_chunk(&mut self, max_bytes: usize) -> Option<(Run<u8>, bool)> {
+    pub(crate) fn next_chunk(&mut self, max_bytes: usize) -> Option<(Run<u8>, bool)> {
         self.fill(max_bytes)?;
         let length = max_bytes.min(self.bytes.len());
         let (front, back) = self.bytes.as_slices();

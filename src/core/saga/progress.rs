@@ -145,7 +145,7 @@ impl<D> SagaState<D> {
     /// The steps to work on now, including stuck ones. While the saga runs forward, these are all pending
     /// steps. Compensation goes in reverse order: a step that may have an effect is undone only once none of
     /// the steps that depend on it can have one.
-    fn steps_in_turn(&self, plan: &Definition) -> StepSet {
+    pub(super) fn steps_in_turn(&self, plan: &Definition) -> StepSet {
         if self.cause.is_some() {
             let exposed = self.steps_with_possible_effect(plan);
             let last = exposed.iter().filter(|step| plan.dependents(*step).intersection(exposed).is_empty());

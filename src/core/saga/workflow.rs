@@ -21,6 +21,7 @@
 //! - **A saga runs only under the plan with which it began.** Without that plan, it is paused.
 //! - **A value that cannot be read pauses its saga**, and costs no attempt and no restart: see [`Returned::Unreadable`].
 //! - **A step whose result cannot be stored is stuck at once**, and is not called again: see [`Returned::Unstorable`].
+//! - **After a disaster recovery, no saga runs until an operator releases it**: see [`Status::Held`].
 //!
 //! # Duties of the application
 //! 1. **Give [`Config::new`] a new random nonce at each start.**
@@ -69,10 +70,11 @@
 // | `archive.rs`, `block.rs` | compact storage for ended sagas, until their retention period is over |
 // | `calls.rs` | for the application's side: one function at a time for each step, and timeouts |
 // | `request.rs` | requests of applications and operators |
+// | `hold.rs` | after a disaster recovery: holds sagas, records an operator's findings, and releases them |
 // | `recovery.rs` | records, crash recovery and invariants |
 
 mod api;
-mod archive;
+pub(crate) mod archive;
 mod block;
 pub(crate) mod calls;
 mod clock;
@@ -80,6 +82,7 @@ mod config;
 mod decide;
 mod execution;
 pub(crate) mod failures;
+mod hold;
 mod items;
 pub(crate) mod lanes;
 mod plan;
@@ -105,16 +108,17 @@ use crate::machine::{Context, Input, InputOf, Machine, Never};
 use crate::time::{Delay, nanos};
 use crate::versions::SAGA_LEVEL;
 
-pub use api::{Call, Command, Filter, Notice, Refusal, Remedy, Request, Returned};
+pub use api::{Call, Command, Filter, HoldAction, Notice, Refusal, Remedy, Request, Returned};
 pub use block::SagaBlock;
 pub use config::{Config, MAX_KEY_BYTES, MAX_NAME_BYTES, Member};
 pub use plan::{CallRate, ItemOrder, Plan, PlanStep, StepCondition, Work};
 pub use recovery::{Cell, Entry};
 pub use state::{Event, Outline, Status, StepState, Workflow};
 
-use archive::Archive;
+use archive::{Archive, ArchivePressure};
 use clock::Clock;
 use config::{RunPlan, RunPlans};
+use hold::StartHold;
 use lanes::Lanes;
 
 id!(
@@ -166,9 +170,11 @@ pub struct Engine {
     /// The sagas in `sagas` that have ended, ordered by the time of their end. They move to the archive in
     /// this order.
     ended: BTreeSet<(WallTime, SagaId)>,
-    /// The sagas that are stuck or paused.
+    /// The sagas that are stuck, paused or held.
     troubled: BTreeSet<SagaId>,
     archive: Archive,
+    archive_pressure: ArchivePressure,
+    start_hold: StartHold,
     lanes: Lanes,
     clock: Clock,
     /// The time that we last persisted in [`Cell::Time`], to detect after a restart that the clock was set
@@ -227,7 +233,7 @@ impl Retained {
     }
 
     fn needs_operator(&self) -> bool {
-        matches!(self.state.status(self.plan.is_some()), Status::Stuck | Status::Paused)
+        matches!(self.state.status(self.plan.is_some()), Status::Stuck | Status::Paused | Status::Held)
     }
 }
 
@@ -255,6 +261,8 @@ impl Engine {
             ended: BTreeSet::new(),
             troubled: BTreeSet::new(),
             archive: Archive::default(),
+            archive_pressure: ArchivePressure::Normal,
+            start_hold: StartHold::NeverRecovered,
             clock: Clock::default(),
             recorded_time: WallTime(0),
             level: SAGA_LEVEL,
@@ -276,7 +284,7 @@ impl Engine {
         self.sagas.len().saturating_sub(self.ended.len())
     }
 
-    /// The number of sagas that are stuck or paused.
+    /// The number of sagas that are stuck, paused or held.
     #[must_use]
     pub fn sagas_needing_operator(&self) -> usize {
         self.troubled.len()
@@ -310,6 +318,7 @@ impl Engine {
             self.withdraw_running_calls(cx);
         }
         self.archive_ended_sagas(cx);
+        self.update_archive_pressure();
         let first = self.next_alarm();
         if core::mem::replace(&mut self.armed, first) != first {
             let nap = first.map(|(at, _)| Duration::from_nanos(at.0.saturating_sub(now.0)).min(MAX_NAP));

@@ -44,7 +44,9 @@ use crate::time::{Delay, Time};
 use crate::versions::{FORWARDING, SURVIVAL};
 use leader::Interest;
 
-pub use api::{Config, Failure, Fallback, Message, Notice, Request, SagaCopy, Submission, Timer, Verdict};
+pub use api::{
+    Config, Failure, Fallback, Message, Notice, Request, SagaCopy, Submission, Suspension, Timer, Verdict,
+};
 
 /// The interval of `Timer::Tick`. Timeouts are checked this often, and a request that the leader has declined
 /// is retried at the next tick.

@@ -16,7 +16,7 @@ pub enum Error {
     Refused(Refusal),
     /// The key names this saga, which has another name or input.
     KeyInUse(Report),
-    /// The awaited saga is stuck or paused. Resolve that, and wait again.
+    /// The awaited saga is stuck, paused or held. Resolve that, and wait again.
     NeedsOperator(Report),
     /// No leader of the replicated store was reached within `Setup::request_timeout`. Or this node does not lead, and does not
     /// forward requests: because of `Setup::forwards_requests`, or because a member runs an earlier release.
@@ -102,7 +102,7 @@ impl Retryable for Error {
     fn is_transient(&self) -> bool {
         matches!(
             self,
-            Self::Refused(Refusal::Full { .. })
+            Self::Refused(Refusal::Full { .. } | Refusal::Held)
                 | Self::NotLeader { .. }
                 | Self::Busy
                 | Self::Stopped

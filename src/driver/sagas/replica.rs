@@ -42,6 +42,7 @@ impl Setup {
     ///
     /// A new leader reads all sagas outside the archive in one step, which must take less than an election timeout. So the defaults become
     /// 100,000 sagas, 4 log entries for each, and an election timeout of 1 to 2 s. Raise that timeout with the number of sagas.
+    /// The same step indexes the keys in the archive, so add about 0.2 s for each million archived sagas.
     ///
     /// A new leader counts a [restart](Config::max_restarts) for each interrupted call, and takes it back once the deposed leader
     /// reports that it has lived on for 5 s. That is too late for a step that has reached the limit with this restart. The restart also

@@ -17,6 +17,7 @@ use crate::driver::runtime::{Callers, catch_unwind, lock};
 #[cfg(feature = "raft")]
 use crate::driver::service::{Event, cluster::ClusterMonitor};
 use crate::id::RequestId;
+use crate::internal::saga::{ArchivePressure, archive_pressure};
 use crate::saga::SagaId;
 use crate::saga::workflow::{Command, Engine, Notice, Request, Workflow};
 
@@ -30,6 +31,9 @@ pub(super) enum Expect {
         sent: Option<Sent>,
     },
     List(Promise<Vec<Report>, Error>),
+    /// Only a confirmation, which the engine gives as an empty list.
+    #[cfg(feature = "raft")]
+    Nothing(Promise<(), Error>),
 }
 
 /// The value that a request carried. We keep it to build error messages, and to compare it with the stored
@@ -85,6 +89,8 @@ impl Expect {
             }
             Self::Saga { promise, .. } => promise.complete(Err(error)),
             Self::List(promise) => promise.complete(Err(error)),
+            #[cfg(feature = "raft")]
+            Self::Nothing(promise) => promise.complete(Err(error)),
         }
     }
 }
@@ -148,6 +154,8 @@ pub(super) struct Router {
     pub(super) workers: Arc<Workers>,
     /// The callers that wait for the end of a saga.
     waiters: BTreeMap<SagaId, Vec<Promise<Report, Error>>>,
+    /// The pressure at the last call of `measure`. We warn when it has risen since.
+    archive_pressure: ArchivePressure,
     #[cfg(feature = "raft")]
     pub(super) monitor: ClusterMonitor,
 }
@@ -162,6 +170,7 @@ impl Router {
             requests,
             workers,
             waiters: BTreeMap::new(),
+            archive_pressure: ArchivePressure::Normal,
             #[cfg(feature = "raft")]
             monitor: ClusterMonitor::alone(options),
         }
@@ -180,11 +189,14 @@ impl Router {
             Notice::Accepted { id, saga } => self.reply(id, saga, false),
             Notice::Conflict { id, saga } => self.reply(id, saga, true),
             Notice::Refused { id, reason } => self.requests.fail(id, Error::Refused(reason)),
-            Notice::Listed { id, sagas } => {
-                if let Some(Expect::List(promise)) = self.requests.take(id) {
+            Notice::Listed { id, sagas } => match self.requests.take(id) {
+                Some(Expect::List(promise)) => {
                     promise.complete(Ok(sagas.into_iter().map(|saga| self.report(saga)).collect()));
                 }
-            }
+                #[cfg(feature = "raft")]
+                Some(Expect::Nothing(promise)) => promise.complete(Ok(())),
+                Some(Expect::Saga { .. }) | None => {}
+            },
             Notice::Drained => self.requests.end_drain(),
             Notice::Settled(saga) => {
                 self.announce(Arc::clone(&saga));
@@ -236,7 +248,8 @@ impl Router {
         }
     }
 
-    pub(super) fn measure(&self, engine: Option<&Engine>) {
+    pub(super) fn measure(&mut self, engine: Option<&Engine>) {
+        self.watch_archive(engine);
         lock(&self.requests.statistics).measure(engine);
         let errors = lock(&self.workers.failures).measure(engine);
         for error in errors {
@@ -245,6 +258,27 @@ impl Router {
             #[cfg(not(feature = "raft"))]
             event!(warn, "a step has failed: {}", error.description);
         }
+    }
+
+    /// Warns when the archive has become nearly full, and when it has rejected its first start. We ask the
+    /// engine instead of watching replies, because the reply to a forwarded start does not pass through here.
+    fn watch_archive(&mut self, engine: Option<&Engine>) {
+        let pressure = engine.map_or(ArchivePressure::Normal, archive_pressure);
+        let before = core::mem::replace(&mut self.archive_pressure, pressure);
+        let Some(engine) = engine.filter(|_| pressure > before) else { return };
+        let bytes = engine.archive_bytes() as u64;
+        let max_bytes = self.requests.catalog.config.max_archive_bytes as u64;
+        #[cfg(feature = "raft")]
+        self.monitor.report(if pressure == ArchivePressure::Rejecting {
+            Event::ArchiveFull { bytes, max_bytes }
+        } else {
+            Event::ArchiveNearlyFull { bytes, max_bytes }
+        });
+        #[cfg(not(feature = "raft"))]
+        event!(
+            warn,
+            "the archive of sagas is {pressure:?}: {bytes} bytes, and max_archive_bytes is {max_bytes}"
+        );
     }
 
     fn report(&self, saga: Arc<Workflow>) -> Report {
@@ -265,7 +299,9 @@ impl Router {
     fn await_end(&mut self, promise: Promise<Report, Error>, report: Report) {
         match report.status() {
             Status::Completed | Status::Compensated | Status::GivenUp => promise.complete(Ok(report)),
-            Status::Stuck | Status::Paused => promise.complete(Err(Error::NeedsOperator(report))),
+            Status::Stuck | Status::Paused | Status::Held => {
+                promise.complete(Err(Error::NeedsOperator(report)));
+            }
             Status::Running | Status::Compensating => {
                 let waiters = self.waiters.entry(report.id()).or_default();
                 waiters.retain(|waiter| !waiter.is_abandoned());

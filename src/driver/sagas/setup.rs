@@ -35,7 +35,8 @@ pub(super) type Disk<V, E> = WalStore<V, E>;
 
 /// The identity that is written into a store that is not replicated. No other kind of store uses it, so
 /// opening a directory that holds something else fails.
-const LOCAL: Identity = Identity { cluster: ClusterId(u64::from_be_bytes(*b"\0\0\0sagas")), node: NodeId(0) };
+pub(super) const LOCAL: Identity =
+    Identity { cluster: ClusterId(u64::from_be_bytes(*b"\0\0\0sagas")), node: NodeId(0) };
 
 /// The most bytes that the names of fields and variants may add to a value.
 const NAME_BYTES: usize = 16 << 10;

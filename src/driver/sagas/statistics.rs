@@ -12,12 +12,14 @@ use crate::saga::workflow::Engine;
 pub struct SagaStatistics {
     /// The sagas that have not ended.
     pub open: Option<u64>,
-    /// Those of them that are stuck or paused.
+    /// Those of them that are stuck, paused or held.
     pub needing_operator: Option<u64>,
     /// The calls without an answer.
     pub running_calls: Option<u64>,
     /// The size of the ended sagas, as it counts against [`max_archive_bytes`](crate::saga::workflow::Config::max_archive_bytes).
     pub archive_bytes: Option<u64>,
+    /// Whether new sagas are [held](Status::Held), after a disaster recovery.
+    pub holds_starts: Option<bool>,
     /// Counts the calls of steps and of compensations.
     pub calls: u64,
     /// Counts the sagas that have completed.
@@ -34,6 +36,7 @@ impl SagaStatistics {
         self.needing_operator = engine.map(|engine| engine.sagas_needing_operator() as u64);
         self.running_calls = engine.map(|engine| engine.running_calls() as u64);
         self.archive_bytes = engine.map(|engine| engine.archive_bytes() as u64);
+        self.holds_starts = engine.map(Engine::holds_starts);
     }
 
     pub(super) const fn count(&mut self, status: Status) {
@@ -62,9 +65,10 @@ impl Sagas {
         let own = self.statistics();
         let samples = [
             ("sagas_open", "The sagas that have not ended.", own.open),
-            ("sagas_needing_operator", "The sagas that are stuck or paused.", own.needing_operator),
+            ("sagas_needing_operator", "The sagas that are stuck, paused or held.", own.needing_operator),
             ("sagas_running_calls", "The calls without an answer.", own.running_calls),
             ("sagas_archive_bytes", "The size of the ended sagas.", own.archive_bytes),
+            ("sagas_holds_starts", "Whether new sagas are held.", own.holds_starts.map(u64::from)),
             ("sagas_calls_total", "The calls of steps and of compensations.", Some(own.calls)),
             ("sagas_completed_total", "The sagas that have completed.", Some(own.completed)),
             ("sagas_compensated_total", "The sagas that were compensated.", Some(own.compensated)),

@@ -46,7 +46,8 @@ fn list(catalog: Catalog, directory: &Path, filter: Filter) -> Result<Vec<Report
     }
     let reports =
         sagas.into_iter().map(|saga| Report { saga: Arc::new(saga), catalog: Arc::clone(&catalog) });
-    Ok(reports.filter(|report| filter != Filter::NeedsOperator || report.status() == Status::Stuck).collect())
+    let needs_operator = |report: &Report| matches!(report.status(), Status::Stuck | Status::Held);
+    Ok(reports.filter(|report| filter != Filter::NeedsOperator || needs_operator(report)).collect())
 }
 
 fn read_engine(mut config: Config, directory: &Path) -> Result<Engine, StartError> {

@@ -71,6 +71,24 @@ pub enum Event {
         /// A line for people, with the step and its error.
         description: String,
     },
+    /// The archive of ended sagas has reached 80% of its limit. Raise `max_archive_bytes`, or shorten the
+    /// retention. Each leader reports this once, and again after the archive has shrunk below 70%.
+    #[non_exhaustive]
+    ArchiveNearlyFull {
+        /// The size of the archive.
+        bytes: u64,
+        /// The value of `max_archive_bytes`.
+        max_bytes: u64,
+    },
+    /// A saga could not start, because the archive of ended sagas is full. Starts fail until the retention of
+    /// the oldest sagas has passed. It is reported as often as [`ArchiveNearlyFull`](Self::ArchiveNearlyFull).
+    #[non_exhaustive]
+    ArchiveFull {
+        /// The size of the archive.
+        bytes: u64,
+        /// The value of `max_archive_bytes`.
+        max_bytes: u64,
+    },
 }
 
 impl Event {
@@ -82,6 +100,8 @@ impl Event {
             | Self::Outdated { .. }
             | Self::NeedsOperator { .. }
             | Self::StepFailed { .. }
+            | Self::ArchiveNearlyFull { .. }
+            | Self::ArchiveFull { .. }
             | Self::Raft(
                 LongMessagesLost { .. } | LostEntries { .. } | NotRegistered { .. } | Rejected { .. },
             ) => {

@@ -1,11 +1,11 @@
 //! The messages with which replicas of sagas forward requests.
 
 use quorate::id::RequestId;
-use quorate::saga::workflow::{Command, Engine, Filter, Refusal, Remedy};
+use quorate::saga::workflow::{Command, Engine, Filter, HoldAction, Refusal, Remedy};
 use quorate::saga::{Action, SagaId, StepId, Version};
 use quorate::wire::Encoding;
 use quorate::{on_raft, raft};
-use quorate_core::internal::gateway::{Message, SagaCopy, Verdict};
+use quorate_core::internal::gateway::{Message, SagaCopy, Suspension, Verdict};
 use serde_json::{from_value, json};
 
 use crate::same_values;
@@ -15,7 +15,7 @@ fn forwarded_requests() {
     let attempt = from_value(json!({ "run": u64::MAX, "number": 300, "term": 7 })).unwrap();
     let ask = |command| Message::Ask { attempt, command, awaits: true };
     let reply = |verdict| Message::Reply { attempt, verdict };
-    let copy = || SagaCopy { saga: crate::workflow::workflow().into(), is_paused: true };
+    let copy = || SagaCopy { saga: crate::workflow::workflow().into(), suspension: Suspension::Paused };
     let id = RequestId(70_000);
     let key = || "order-17".into();
     let start = |items| ask(Command::start(id, key(), "order".into(), Version(3), [1, 255].into(), items));
@@ -61,6 +61,29 @@ fn forwarded_requests() {
         ("settled", Message::Settled { attempt, saga: copy() }),
     ];
     same_values("gateway-message", &messages);
+}
+
+#[test]
+fn forwarded_reconciliation() {
+    let attempt = from_value(json!({ "run": u64::MAX, "number": 300, "term": 7 })).unwrap();
+    let ask = |action| Message::Ask {
+        attempt,
+        command: Command::Reconcile { id: RequestId(70_000), action },
+        awaits: false,
+    };
+    let reply = |verdict| Message::Reply { attempt, verdict };
+    let held = SagaCopy { saga: crate::workflow::workflow().into(), suspension: Suspension::Held };
+    let messages = [
+        ("cancel", ask(HoldAction::Cancel("order-17".into()))),
+        ("release", ask(HoldAction::Release("order-17".into()))),
+        ("release-up-to", ask(HoldAction::ReleaseUpTo(SagaId(300)))),
+        ("lift", ask(HoldAction::Lift)),
+        ("accepted", reply(Verdict::Accepted(held))),
+        ("held", reply(Verdict::Refused(Refusal::Held))),
+        ("not-held", reply(Verdict::Refused(Refusal::NotHeld))),
+        ("out-of-turn", reply(Verdict::Refused(Refusal::OutOfTurn))),
+    ];
+    same_values("gateway-hold", &messages);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use quorate::saga::workflow::{
     Cell, Config, Engine, Entry, Event, ItemOrder, Member, Plan, PlanStep, StepCondition, WallTime, Work,
     Workflow,
 };
-use quorate::saga::{self, Kind, SagaId, StepId, Version};
+use quorate::saga::{self, Kind, SagaId, StepId, StepSet, Version};
 use serde_json::{from_value, json};
 
 use crate::same_values;
@@ -44,6 +44,16 @@ fn workflow_records() {
         ("forgotten", Entry::Forgotten(SagaId(300))),
     ];
     same_values("workflow-entry", &entries);
+}
+
+#[test]
+fn workflow_holds() {
+    let recovered = Cell::Recovered { id: SagaId(301), next_block: 70_000, holds_starts: true };
+    same_values("workflow-hold-cell", &[("recovered", recovered)]);
+    let released = Event::Released { at: WallTime(70_000), renewed: StepSet::of(StepId(2)) };
+    let entries =
+        [("held", Entry::Held(workflow().into())), ("released", Entry::Event(SagaId(300), released))];
+    same_values("workflow-hold", &entries);
 }
 
 #[test]

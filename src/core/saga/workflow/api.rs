@@ -80,7 +80,7 @@ pub enum Command {
         /// the saga runs one of them, the command is refused with `Refusal::WrongType`.
         unfit: Vec<(Arc<str>, Version)>,
     },
-    /// An operator's remedy for a stuck step.
+    /// An operator's remedy for a stuck step, or a finding about any step of a [held](super::Status::Held) saga.
     Resolve {
         /// Correlates the reply.
         id: RequestId,
@@ -136,6 +136,32 @@ pub enum Command {
         /// The number of the call.
         number: u32,
     },
+    /// An operator's action after a disaster recovery. A store that was never recovered refuses it with
+    /// [`Refusal::NotHeld`].
+    Reconcile {
+        /// Correlates the reply.
+        id: RequestId,
+        /// The action.
+        action: HoldAction,
+    },
+}
+
+/// What an operator does with [held](super::Status::Held) sagas, besides recording their steps with
+/// [`Command::Resolve`]. Experimental.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[non_exhaustive]
+pub enum HoldAction {
+    /// As [`Command::Cancel`], for the held saga with this key. The saga stays held.
+    Cancel(Arc<str>),
+    /// Lets the saga with this key continue, if it is held.
+    Release(Arc<str>),
+    /// Releases up to 128 held sagas that have their plan, and at most this id. The reply is a
+    /// [`Notice::Listed`] with those sagas.
+    ReleaseUpTo(SagaId),
+    /// Stops holding new sagas, and releases none. The reply is an empty [`Notice::Listed`].
+    Lift,
 }
 
 impl Command {
@@ -164,8 +190,10 @@ impl Command {
             | Self::Get { key, .. }
             | Self::Cancel { key, .. }
             | Self::Signal { key, .. }
-            | Self::Resolve { key, .. } => Some(key),
+            | Self::Resolve { key, .. }
+            | Self::Reconcile { action: HoldAction::Cancel(key) | HoldAction::Release(key), .. } => Some(key),
             Self::List { .. }
+            | Self::Reconcile { .. }
             | Self::Begun { .. }
             | Self::Answer { .. }
             | Self::Tick
@@ -184,7 +212,8 @@ impl Command {
             | Self::List { id, .. }
             | Self::Cancel { id, .. }
             | Self::Signal { id, .. }
-            | Self::Resolve { id, .. } => Some(*id),
+            | Self::Resolve { id, .. }
+            | Self::Reconcile { id, .. } => Some(*id),
             Self::Begun { .. } | Self::Answer { .. } | Self::Tick | Self::Drain | Self::DrainWithin(_) => {
                 None
             }
@@ -202,7 +231,7 @@ pub enum Filter {
     All,
     /// Those that have not ended.
     Open,
-    /// Those that are stuck, or paused.
+    /// Those that are stuck, paused or held.
     NeedsOperator,
 }
 
@@ -223,7 +252,7 @@ pub enum Remedy {
     /// It will never succeed. After a compensation, the earlier steps are still compensated. After any other step, those that
     /// depend on it are skipped, and nothing is compensated. The saga ends as [`Status::GivenUp`](super::Status::GivenUp).
     ///
-    /// A paused saga accepts this for any step that was not given up before. It ends at once, and nothing is compensated.
+    /// A paused or held saga accepts this for any step that was not given up before. It ends at once, and nothing is compensated.
     GiveUp,
 }
 
@@ -390,6 +419,13 @@ pub enum Refusal {
         /// The steps that it would have.
         steps: usize,
     },
+    /// The saga is [held](super::Status::Held). Repeat the request after an operator has released it.
+    Held,
+    /// The saga is not held, or the store does not come from a disaster recovery.
+    NotHeld,
+    /// In a held saga, another step must be recorded first: one that this step waits for or, for a
+    /// compensation, one that waits for this step.
+    OutOfTurn,
 }
 
 impl fmt::Display for Refusal {
@@ -417,8 +453,12 @@ impl fmt::Display for Refusal {
             Self::WrongType => "the saga's definition has another type for this step: use that type",
             Self::NotStuck => "the step is not stuck",
             Self::InvalidRemedy => {
-                "only a pivot can be without effect, only a stuck compensation undone, and only a stuck step done"
+                "only a pivot can be without effect, only a stuck compensation undone, and only a stuck step done; \
+                 in a held saga, the finding must agree with the saga's direction and with its recorded steps"
             }
+            Self::Held => "the saga is held after a recovery: try again once an operator has released it",
+            Self::NotHeld => "the saga is not held, or the cluster does not come from a recovery",
+            Self::OutOfTurn => "another step comes first: record steps in their order, and compensations in reverse order",
         })
     }
 }

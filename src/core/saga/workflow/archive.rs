@@ -30,6 +30,24 @@ const BLOCKS: LogId = LogId(1);
 /// long.
 const BLOCKS_PER_STEP: usize = 16;
 
+/// The archive counts as nearly full from this percentage of `max_archive_bytes` on.
+const NEARLY_FULL_PERCENT: u128 = 80;
+/// The pressure returns to normal only below this percentage, so that an archive whose size hovers around a
+/// threshold does not cause a warning for each block.
+const RELIEVED_PERCENT: u128 = 70;
+
+/// How close the archive is to `max_archive_bytes`. The driver warns the operator each time that this rises.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[allow(clippy::exhaustive_enums, reason = "only the driver and the models use it")]
+pub enum ArchivePressure {
+    /// No warning is due.
+    Normal,
+    /// The archive has reached `NEARLY_FULL_PERCENT`.
+    NearlyFull,
+    /// A start was rejected because the archive was full.
+    Rejecting,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Archive {
     /// The log index of the first block in `blocks`. It is 0 until the store writes its first block.
@@ -50,6 +68,20 @@ impl Engine {
     #[must_use]
     pub const fn archive_bytes(&self) -> usize {
         self.archive.size_bytes
+    }
+
+    pub(crate) const fn archive_pressure(&self) -> ArchivePressure {
+        self.archive_pressure
+    }
+
+    pub(super) fn update_archive_pressure(&mut self) {
+        let reaches =
+            |percent| self.archive_bytes() as u128 * 100 >= self.config.max_archive_bytes as u128 * percent;
+        if reaches(NEARLY_FULL_PERCENT) {
+            self.archive_pressure = self.archive_pressure.max(ArchivePressure::NearlyFull);
+        } else if !reaches(RELIEVED_PERCENT) {
+            self.archive_pressure = ArchivePressure::Normal;
+        }
     }
 
     /// Whether this store may still be opened by a release from before the archive, so that we must not write

@@ -203,6 +203,7 @@ fn shape_of(saga: &Workflow) -> Workflow {
         started_at: WallTime(0),
         ended_at: None,
         is_paused: false,
+        is_held: false,
     }
 }
 

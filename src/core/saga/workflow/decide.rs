@@ -29,6 +29,11 @@ impl Workflow {
         if self.ended_at.is_some() {
             return None;
         }
+        // The state of a held saga may be outdated. Its deadline may seem to have passed although the lost
+        // cluster has called the pivot in time.
+        if self.is_held {
+            return None;
+        }
         if self.deadline(plan, clock).is_some_and(|deadline| deadline <= clock.now) {
             return Some(Event::compensate(Cause::DeadlineExceeded));
         }

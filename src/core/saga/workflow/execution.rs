@@ -95,9 +95,8 @@ impl Engine {
         }
         self.ended.extend(saga.state.ended_at.map(|at| (at, id)));
         let mut alarm = saga.state.ended_at.map(|at| self.clock.end_of(at, self.config.retention));
-        if let Some(plan) =
-            saga.plan.as_ref().and_then(|plan| plan.get(&self.config)).filter(|_| alarm.is_none())
-        {
+        let may_run = alarm.is_none() && !saga.state.is_held;
+        if let Some(plan) = saga.plan.as_ref().and_then(|plan| plan.get(&self.config)).filter(|_| may_run) {
             alarm = saga.state.deadline(plan, self.clock);
             for (step, due) in saga.state.due(plan, &self.config, self.clock) {
                 match due {

@@ -93,7 +93,7 @@ impl Workflow {
     /// The steps that have a failed attempt and are still being tried: their next call is scheduled or
     /// running.
     fn retried_steps(&self, plan: &Plan) -> StepSet {
-        if self.is_paused || self.steps.iter().all(|step| step.error.is_none()) {
+        if self.is_paused || self.is_held || self.steps.iter().all(|step| step.error.is_none()) {
             return StepSet::EMPTY;
         }
         let steps = self.progress.steps_to_call(&plan.definition);

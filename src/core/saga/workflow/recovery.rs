@@ -5,16 +5,17 @@ use alloc::sync::Arc;
 
 use super::archive::Archive;
 use super::clock::TOLERANCE;
+use super::hold::StartHold;
 use super::{Engine, Event, Member, Retained, SagaBlock, WallTime, Workflow};
 use crate::durable::{
     DurableState, IDENTITY, Identity, Image, JOURNAL, Record, Recover, RecoverError, read_cell, replay,
 };
-use crate::id::CellId;
+use crate::id::{CellId, ClusterId};
 use crate::machine::Context;
 use crate::saga::{Canonicalized, EPOCH, Event as Progress, MAX_STEPS, SagaId};
 
-/// The cell that holds [`Cell::IdFloor`] or [`Cell::Floors`]. We leave cells 1 and 2 to `Orchestrator`, so
-/// that recovery can recognize an orchestrator's store.
+/// The cell that holds [`Cell::IdFloor`], [`Cell::Floors`] or [`Cell::Recovered`]. We leave cells 1 and 2 to
+/// `Orchestrator`, so that recovery can recognize an orchestrator's store.
 const ID_FLOOR: CellId = CellId(3);
 /// The cell of [`Cell::Time`].
 const TIME: CellId = CellId(4);
@@ -41,6 +42,17 @@ pub enum Cell {
     /// The wall-clock time at which a recent sleep or wait for a signal began. After a restart, an earlier
     /// reading shows that the clock was set back.
     Time(WallTime),
+    /// Replaces [`IdFloor`](Self::IdFloor) and [`Floors`](Self::Floors) for good in a store that comes from a
+    /// disaster recovery. A release without holds cannot decode it, and so refuses the store instead of
+    /// running its sagas.
+    Recovered {
+        /// An id above all forgotten and archived sagas.
+        id: SagaId,
+        /// The next index of the archive when this cell was written, or 0 without an archive.
+        next_block: u64,
+        /// Whether new sagas are [held](super::Status::Held).
+        holds_starts: bool,
+    },
 }
 
 /// An entry of the log.
@@ -57,6 +69,8 @@ pub enum Entry {
     Forgotten(SagaId),
     /// Ended sagas. Only the archive, which is log 1, has these entries.
     Block(Arc<SagaBlock>),
+    /// As [`Saga`](Self::Saga), for a saga that is [held](super::Status::Held).
+    Held(Arc<Workflow>),
 }
 
 impl Engine {
@@ -105,7 +119,7 @@ impl Engine {
     pub(super) fn copy(&mut self, id: SagaId, cx: &mut impl Context<Self>) {
         let Some(saga) = self.sagas.get_mut(&id) else { return };
         self.config.fit_errors(&mut saga.state);
-        saga.log_index = self.journal.append(id, Some(saga.log_index), Entry::Saga(saga.state.durable()), cx);
+        saga.log_index = self.journal.append(id, Some(saga.log_index), saga.state.entry(), cx);
     }
 
     /// Copies a saga so that compaction can discard its earlier entries, unless it is too large for an entry.
@@ -162,11 +176,44 @@ impl Engine {
 
     pub(super) fn persist_floors(&mut self, cx: &mut impl Context<Self>) {
         self.id_floor = self.next_id;
-        let value = match self.archive.next_index() {
+        cx.persist(Record::Put { cell: ID_FLOOR, value: self.floors() });
+    }
+
+    fn floors(&self) -> Cell {
+        match self.archive.next_index() {
+            next_block if self.start_hold != StartHold::NeverRecovered => {
+                Cell::Recovered { id: self.id_floor, next_block, holds_starts: self.holds_starts() }
+            }
             0 => Cell::IdFloor(self.id_floor),
             next_block => Cell::Floors { id: self.id_floor, next_block },
-        };
-        cx.persist(Record::Put { cell: ID_FLOOR, value });
+        }
+    }
+
+    /// Disaster recovery: changes the `image` of the engine `old` so that it belongs to `cluster`, and so that
+    /// all open sagas and all new ones are held. Returns the number of open sagas.
+    pub(crate) fn hold_all(
+        old: Member,
+        image: &mut Image<Cell, Entry>,
+        cluster: ClusterId,
+    ) -> Result<usize, RecoverError> {
+        let mut engine = Self::recover(old, image, 0)?;
+        engine.start_hold = StartHold::InForce;
+        let identity = Cell::Identity(Identity { cluster, node: engine.me });
+        let cells = [(IDENTITY, identity), (ID_FLOOR, engine.floors())];
+        let open = || engine.sagas.values().filter(|saga| saga.state.ended_at.is_none());
+        let holds = (engine.journal.next_index()..)
+            .zip(open())
+            .map(|(index, saga)| Record::append(JOURNAL, index, Entry::Held(Arc::clone(&saga.state))));
+        for record in cells.map(|(cell, value)| Record::Put { cell, value }).into_iter().chain(holds) {
+            image.apply(record).map_err(|_| RecoverError::Inconsistent("the journal cannot be continued"))?;
+        }
+        Ok(open().count())
+    }
+
+    /// Whether `image` comes from a disaster recovery.
+    #[cfg(all(feature = "raft", feature = "wire"))]
+    pub(crate) fn is_recovered(image: &Image<Cell, Entry>) -> bool {
+        matches!(image.get(ID_FLOOR), Some(Cell::Recovered { .. }))
     }
 
     /// Replays one entry of the journal during recovery.
@@ -181,9 +228,13 @@ impl Engine {
         orphans: &mut BTreeSet<SagaId>,
     ) -> Result<(), RecoverError> {
         self.journal.restore(index)?;
+        let is_held = matches!(entry, Entry::Held(_));
         match entry {
-            Entry::Saga(mut state) => {
+            Entry::Saga(mut state) | Entry::Held(mut state) => {
                 let id = state.id;
+                if state.is_held != is_held {
+                    Arc::make_mut(&mut state).is_held = is_held;
+                }
                 let plan = self.run_plans.of(&self.config, &state);
                 if let Some(plan) = plan.as_ref().and_then(|plan| plan.get(&self.config)) {
                     // The decoded outline equals the plan's. Use the plan's `Arc`, so that all its sagas
@@ -225,7 +276,7 @@ impl Engine {
         }
         let indices = machine.sagas.iter_mut().map(|(id, saga)| (*id, &mut saga.log_index));
         let index_offset = machine.journal.canonicalize(&durable.journal, indices)?;
-        let entries = durable.sagas.into_values().map(|saga| Entry::Saga(saga.state)).collect();
+        let entries = durable.sagas.into_values().map(|saga| saga.state.entry()).collect();
         Some(Canonicalized { machine, entries, index_offset })
     }
 
@@ -242,7 +293,7 @@ impl Engine {
             self.check_saga(state)?;
             let calls = state.steps_where(|step| step.running.is_some()).len();
             running += calls;
-            let goes_on = calls > 0 || state.is_paused || !queued.is_empty();
+            let goes_on = calls > 0 || state.is_paused || state.is_held || !queued.is_empty();
             let wakes = alarm.is_some_and(|at| self.alarms.contains(&(at, *id)));
             if self.resumed && self.planned(*id).is_some() && !goes_on && !wakes && state.stuck().is_empty() {
                 return Err("a saga makes no progress, but is not stuck");
@@ -310,6 +361,10 @@ impl Recover for Engine {
             None => (engine.id_floor, 0),
             Some(Cell::IdFloor(id)) => (id, 0),
             Some(Cell::Floors { id, next_block }) => (id, next_block),
+            Some(Cell::Recovered { id, next_block, holds_starts }) => {
+                engine.start_hold = if holds_starts { StartHold::InForce } else { StartHold::Lifted };
+                (id, next_block)
+            }
             Some(_) => return Err(RecoverError::Inconsistent("a cell holds the value of another cell")),
         };
         engine.archive = Archive::recover(stored, id_floor, next_block)?;
@@ -330,6 +385,9 @@ impl Recover for Engine {
         let twin = Self::recover(self.member(), image, 0).map_err(|_| "durable state is invalid")?;
         if (twin.identified, twin.next_id, &twin.journal) != (self.identified, self.next_id, &self.journal) {
             return Err("the durable identity, next id or log differs");
+        }
+        if twin.start_hold != self.start_hold {
+            return Err("the durable hold on starts differs");
         }
         if twin.archive != self.archive {
             return Err("the durable archive differs");

@@ -5,11 +5,13 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Bound;
 
+use super::archive::ArchivePressure;
 use super::polling::WAKE_SIGNAL;
 use super::{
-    Command, Drain, Engine, Entry, Event, Filter, MAX_KEY_BYTES, Notice, Refusal, Remedy, Retained, Status,
-    Work, Workflow,
+    Command, Drain, Engine, Event, Filter, MAX_KEY_BYTES, Notice, Refusal, Remedy, Retained, Status, Work,
+    Workflow,
 };
+use crate::id::RequestId;
 use crate::machine::Context;
 use crate::saga::{Action, Cause, Event as Progress, Kind, SagaId, Version};
 
@@ -48,6 +50,7 @@ impl Engine {
             Command::Get { id, key } => {
                 (id, self.saga_of(&key).map(|saga| saga.id).ok_or(Refusal::UnknownKey))
             }
+            Command::Cancel { id, key } if self.is_held_forward(&key) => (id, Err(Refusal::Held)),
             Command::Cancel { id, key } => (id, self.change(&key, cx, Self::cancel)),
             Command::Signal { id, key, unfit, .. } | Command::Resolve { id, key, unfit, .. }
                 if self.runs_one_of(&key, &unfit) =>
@@ -69,12 +72,16 @@ impl Engine {
             {
                 (id, self.abandon(&key, &step, cx))
             }
+            Command::Resolve { id, key, step, remedy, .. } if self.is_held(&key) => {
+                (id, self.record_finding(&key, &step, remedy, cx))
+            }
             Command::Resolve { id, key, step, remedy: Remedy::Retry, .. } => {
                 (id, self.retry(&key, &step, cx))
             }
             Command::Resolve { id, key, step, remedy, .. } => {
                 (id, self.change(&key, cx, |engine, saga| engine.resolve(saga, &step, remedy)))
             }
+            Command::Reconcile { id, action } => return self.on_hold_action(id, action, cx),
             Command::List { id, filter, after, limit } => {
                 return cx.notify(Notice::Listed { id, sagas: self.list(filter, after, limit) });
             }
@@ -92,6 +99,10 @@ impl Engine {
                 return;
             }
         };
+        self.reply(id, outcome, cx);
+    }
+
+    pub(super) fn reply(&self, id: RequestId, outcome: Result<SagaId, Refusal>, cx: &mut impl Context<Self>) {
         cx.notify(match outcome.and_then(|saga| self.sagas.get(&saga).ok_or(Refusal::UnknownKey)) {
             Ok(saga) => Notice::Accepted { id, saga: Arc::clone(&saga.state) },
             Err(reason) => Notice::Refused { id, reason },
@@ -115,8 +126,13 @@ impl Engine {
         sagas
     }
 
-    fn saga_of(&self, key: &str) -> Option<&Arc<Workflow>> {
+    pub(super) fn saga_of(&self, key: &str) -> Option<&Arc<Workflow>> {
         Some(&self.sagas.get(self.keys.get(key)?)?.state)
+    }
+
+    /// Whether the saga is held, and does not compensate. The lost cluster may have called its pivot.
+    fn is_held_forward(&self, key: &str) -> bool {
+        self.saga_of(key).is_some_and(|saga| saga.is_held && saga.progress.cause.is_none())
     }
 
     fn runs_one_of(&self, key: &str, plans: &[(Arc<str>, Version)]) -> bool {
@@ -127,15 +143,15 @@ impl Engine {
         })
     }
 
-    /// Whether giving up step `name` should end the whole saga (`abandon`): the saga has no plan, or is
-    /// paused with no call running. If that step is stuck in a saga that has its plan, only the step is given
-    /// up, as usual.
+    /// Whether giving up step `name` should end the whole saga (`abandon`): the saga is held, has no plan,
+    /// or is paused with no call running. If that step is stuck in a paused saga that has its plan, only the
+    /// step is given up, as usual.
     fn is_at_rest(&self, key: &str, name: &str) -> bool {
         self.keys.get(key).is_some_and(|id| {
             self.planned(*id).is_none_or(|(saga, _)| {
                 let is_idle = saga.steps.iter().all(|step| step.running.is_none());
                 let is_stuck = saga.step_named(name).is_some_and(|step| saga.stuck().contains(step));
-                saga.status(true) == Status::Paused && is_idle && !is_stuck
+                saga.is_held || (saga.status(true) == Status::Paused && is_idle && !is_stuck)
             })
         })
     }
@@ -154,8 +170,8 @@ impl Engine {
         Ok(id)
     }
 
-    /// Ends a paused saga as given up, without compensating it. This needs no plan, because the saga's state
-    /// already shows which steps may have an effect.
+    /// Ends a paused or held saga as given up, without compensating it. This needs no plan, because the
+    /// saga's state already shows which steps may have an effect.
     fn abandon(&mut self, key: &str, name: &str, cx: &mut impl Context<Self>) -> Result<SagaId, Refusal> {
         let saga = self.keys.get(key).and_then(|id| self.sagas.get_mut(id)).ok_or(Refusal::UnknownKey)?;
         let (id, step) = (saga.state.id, saga.state.step_named(name).ok_or(Refusal::UnknownStep)?);
@@ -202,15 +218,18 @@ impl Engine {
         self.config.check_room((&key, &plan.outline), None, &input)?;
         self.check_size(None, &input)?;
         if self.archive_bytes() >= self.config.max_archive_bytes {
+            self.archive_pressure = ArchivePressure::Rejecting;
             return Err(Refusal::Full { limit: self.config.max_archive_bytes });
         }
         let id = self.next_id;
         let next = id.0.checked_add(1).filter(|_| self.sagas.len() < self.config.max_sagas);
         self.next_id = SagaId(next.ok_or(Refusal::Full { limit: self.config.max_sagas })?);
         self.journal.credit(input.len());
-        let state =
-            Arc::new(Workflow::new(id, self.config.nonce, Arc::clone(&key), plan, input, self.clock.now));
-        let log_index = self.journal.append(id, None, Entry::Saga(Arc::clone(&state)), cx);
+        let mut state = Workflow::new(id, self.config.nonce, Arc::clone(&key), plan, input, self.clock.now);
+        // This may be the retry of a start that the lost cluster has already carried out.
+        state.is_held = self.holds_starts();
+        let state = Arc::new(state);
+        let log_index = self.journal.append(id, None, state.entry(), cx);
         self.sagas.insert(id, Retained::new(state, Some(run_plan), log_index));
         self.keys.insert(key, id);
         self.advance(id, cx);
@@ -219,7 +238,7 @@ impl Engine {
 
     /// Runs a command on the saga with this `key`, and records the event that `decide` returns. `decide`
     /// returns `Ok(None)` if there is nothing to change, for example because the command is a duplicate.
-    fn change(
+    pub(super) fn change(
         &mut self,
         key: &str,
         cx: &mut impl Context<Self>,
@@ -236,7 +255,7 @@ impl Engine {
         Ok(id)
     }
 
-    fn cancel(&self, id: SagaId) -> Result<Option<Event>, Refusal> {
+    pub(super) fn cancel(&self, id: SagaId) -> Result<Option<Event>, Refusal> {
         let (saga, plan) = self.planned(id).ok_or(Refusal::UnknownPlan)?;
         match saga.progress.cause {
             Some(_) => Ok(None),
@@ -258,6 +277,10 @@ impl Engine {
         let has_expired = saga.progress.done.union(saga.progress.stuck).contains(step);
         if has_expired || saga.progress.cause.is_some() || saga.ended_at.is_some() {
             return Err(Refusal::SignalTooLate);
+        }
+        // The lost cluster may have rejected this signal as too late, and continued without it.
+        if saga.is_held {
+            return Err(Refusal::Held);
         }
         self.check_size(Some(saga), &value)?;
         Ok(Some(Event::Signalled(step, value)))

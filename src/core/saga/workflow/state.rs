@@ -5,7 +5,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use alloc::{format, vec};
 
-use super::{Plan, WallTime};
+use super::{Entry, Plan, WallTime};
 use crate::saga::{Action, Cause, Event as Progress, SagaId, SagaState, StepId, StepSet};
 
 /// The error message that we store for a step whose call was cut off by a crash or a change of leader
@@ -45,7 +45,7 @@ pub struct Workflow {
     pub steps: Vec<StepState>,
     /// The steps that an operator gave up.
     pub given_up: StepSet,
-    /// The time of its start.
+    /// The time of its start or, if it was [held](Status::Held), of its release. Its deadline counts from then.
     pub started_at: WallTime,
     /// The time of its end.
     pub ended_at: Option<WallTime>,
@@ -54,6 +54,11 @@ pub struct Workflow {
     #[cfg_attr(feature = "serde", serde(skip))]
     #[cfg_attr(feature = "arbitrary", arbitrary(default))]
     pub(crate) is_paused: bool,
+    /// Whether the saga is held (see `hold.rs`). A stored saga has no room for a new field, so the variant of
+    /// its entry records this: see `Workflow::entry`.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    #[cfg_attr(feature = "arbitrary", arbitrary(default))]
+    pub(crate) is_held: bool,
 }
 
 /// The durable state of a step.
@@ -108,6 +113,13 @@ pub enum Event {
     GivenUp(StepId),
     /// The saga has ended.
     Ended(WallTime),
+    /// An operator has released the [held](Status::Held) saga.
+    Released {
+        /// The time from which its deadline now counts.
+        at: WallTime,
+        /// The steps whose backoff or wait for a signal starts again.
+        renewed: StepSet,
+    },
 }
 
 /// How far a saga is.
@@ -130,6 +142,10 @@ pub enum Status {
     Compensated,
     /// An end: an operator gave a step up. Effects may remain.
     GivenUp,
+    /// It was open at a disaster recovery, or has started since, and waits for an operator to
+    /// [release](super::HoldAction::Release) it. Until then it makes no call, has no deadline, and rejects
+    /// cancellations and new signals. This status takes precedence over `Stuck` and `Paused`.
+    Held,
 }
 
 impl Workflow {
@@ -152,6 +168,7 @@ impl Workflow {
             started_at: now,
             ended_at: None,
             is_paused: false,
+            is_held: false,
         }
     }
 
@@ -162,6 +179,7 @@ impl Workflow {
             (Some(_), _) if !self.given_up.is_empty() => Status::GivenUp,
             (Some(_), Some(_)) => Status::Compensated,
             (Some(_), None) => Status::Completed,
+            (None, _) if self.is_held => Status::Held,
             (None, _) if !has_plan || self.is_paused => Status::Paused,
             (None, _) if !self.stuck().is_empty() => Status::Stuck,
             (None, Some(_)) => Status::Compensating,
@@ -269,6 +287,11 @@ impl Workflow {
                 }
             }
             Event::Ended(at) => self.ended_at = Some(*at),
+            Event::Released { at, renewed } => {
+                self.is_held = false;
+                self.started_at = *at;
+                renewed.iter().for_each(|id| self.change(id, |step| step.wakes_at = None));
+            }
         }
     }
 
@@ -297,11 +320,22 @@ impl Workflow {
         }
     }
 
-    /// Ends a paused saga as given up, without compensating anything. We clear the fingerprint, so that the
+    /// The journal entry with this whole state. We clear `is_held` inside the entry, so that an entry in
+    /// memory means the same as one that was read from a disk.
+    pub(super) fn entry(self: &Arc<Self>) -> Entry {
+        if self.is_held {
+            Entry::Held(Arc::new(Self { is_held: false, ..Self::clone(self) }))
+        } else {
+            Entry::Saga(self.durable())
+        }
+    }
+
+    /// Ends a paused or held saga as given up, without compensating anything. We clear the fingerprint, so that the
     /// saga matches no plan and cannot resume even if its plan is deployed again.
     pub(super) fn abandon(&mut self, step: StepId, now: WallTime) {
         self.given_up = self.given_up.union(self.progress.stuck).union(StepSet::of(step));
         (self.ended_at, self.progress.fingerprint) = (Some(now), 0);
+        self.is_held = false;
     }
 
     fn apply_progress(&mut self, event: Progress) {

@@ -180,15 +180,27 @@ pub enum Verdict {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SagaCopy {
     pub saga: Arc<Workflow>,
-    /// Sent separately, because `Workflow::is_paused` is not persisted and so is skipped when a saga is
+    /// Sent separately, because `Workflow::is_paused` and `Workflow::is_held` are skipped when a saga is
     /// serialized.
-    pub is_paused: bool,
+    pub suspension: Suspension,
+}
+
+/// Whether a saga is paused or held. Older releases read this as the `bool` "is paused", so the first two
+/// variants must encode like `false` and `true`. Those releases never receive `Held`, because they cannot
+/// join a recovered cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Suspension {
+    None,
+    Paused,
+    Held,
 }
 
 impl SagaCopy {
     pub(super) fn into_saga(mut self) -> Arc<Workflow> {
-        if self.is_paused {
-            Arc::make_mut(&mut self.saga).is_paused = true;
+        match self.suspension {
+            Suspension::None => {}
+            Suspension::Paused => Arc::make_mut(&mut self.saga).is_paused = true,
+            Suspension::Held => Arc::make_mut(&mut self.saga).is_held = true,
         }
         self.saga
     }

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::mem::take;
 
 use super::handover::Handover;
-use super::{Gateway, Message, ReplicaNotice, SagaCopy, Verdict};
+use super::{Gateway, Message, ReplicaNotice, SagaCopy, Suspension, Verdict};
 use crate::id::{NodeId, RequestId};
 use crate::machine::{Context, Input};
 use crate::on_raft::forwarding::Attempt;
@@ -127,7 +127,12 @@ impl Gateway {
     }
 
     fn copy(&self, saga: Arc<Workflow>) -> SagaCopy {
-        SagaCopy { is_paused: self.status(&saga) == Status::Paused, saga }
+        let suspension = match self.status(&saga) {
+            Status::Paused => Suspension::Paused,
+            Status::Held => Suspension::Held,
+            _ => Suspension::None,
+        };
+        SagaCopy { saga, suspension }
     }
 
     /// Builds the reply to a `Command::List`. For another node, we truncate the list to `max_command_bytes`,
@@ -160,7 +165,8 @@ const fn id_of(command: &mut Command) -> Option<&mut RequestId> {
         | Command::List { id, .. }
         | Command::Cancel { id, .. }
         | Command::Signal { id, .. }
-        | Command::Resolve { id, .. } => Some(id),
+        | Command::Resolve { id, .. }
+        | Command::Reconcile { id, .. } => Some(id),
         Command::Begun { .. }
         | Command::Answer { .. }
         | Command::Tick

@@ -17,7 +17,7 @@ use crate::machine::Context;
 use crate::on_raft::forwarding::{Attempt, Expiry, PendingRequest, Target};
 use crate::raft::Term;
 use crate::saga::SagaId;
-use crate::saga::workflow::{self, Command, Refusal, Workflow};
+use crate::saga::workflow::{self, Command, Engine, Refusal, Workflow};
 use crate::time::Time;
 use crate::versions::FORWARDING_LEVEL;
 use crate::wire::encoded_bytes;
@@ -137,6 +137,12 @@ impl Gateway {
         match command {
             Some(Command::Get { key, .. }) if matches!(purpose, Purpose::Renewal(_)) => {
                 self.post(target.leader, Message::Renew { attempt, key }, cx);
+            }
+            // The leader of an ordinary cluster may run a release that cannot decode this command, so give
+            // the engine's answer ourselves. We have a route only once we know the group's level, and by then
+            // we have also restored the snapshot with which a recovered cluster begins.
+            Some(Command::Reconcile { .. }) if !Engine::is_recovered(self.replica().committed()) => {
+                self.on_verdict(attempt, Verdict::Refused(Refusal::NotHeld), cx);
             }
             Some(command) if fits => self.post(target.leader, Message::Ask { attempt, command, awaits }, cx),
             // The request is larger than a Raft command. Reject it here: the engine would reject it anyway,

@@ -107,7 +107,7 @@ impl fmt::Display for BackupError {
                 f.write_str("store: ")?;
                 return error.describe(
                     f,
-                    "use the disk of another node, or restore a backup. A damaged log can also be salvaged",
+                    "use the disk of another node, or restore a backup. The damaged log of a service can also be salvaged",
                 );
             }
             Self::Io(error) => return error.fmt(f),
