@@ -7,6 +7,7 @@
 // | service | `service.rs` | |
 // | choreography | `choreography.rs` | `participant.rs` |
 // | engine | `commands.rs`, `retention.rs`, `clocks.rs`, `lanes.rs`, `records.rs`, `functions.rs` | `reference.rs`, `store.rs`, `plans.rs`, `fixture.rs` |
+// | disaster recovery | `holds.rs`, `disasters.rs` | `shop.rs` |
 // | gateway | `gateway.rs`, `handovers.rs`, `survival.rs`, `origins.rs` | `callers.rs`, `succession.rs`, `group.rs` |
 
 mod callers;
@@ -14,12 +15,14 @@ mod choreography;
 mod clocks;
 mod commands;
 mod definitions;
+mod disasters;
 mod fixture;
 mod functions;
 mod gateway;
 mod graphs;
 mod group;
 mod handovers;
+mod holds;
 mod host;
 mod lanes;
 mod orchestration;
@@ -31,6 +34,7 @@ mod records;
 mod reference;
 mod retention;
 mod service;
+mod shop;
 mod store;
 mod succession;
 mod survival;
@@ -48,6 +52,8 @@ pub(super) const GENERATORS: &[Generator] = &[
     lanes::GENERATOR,
     records::GENERATOR,
     functions::GENERATOR,
+    holds::GENERATOR,
+    disasters::GENERATOR,
     handovers::GENERATOR,
     survival::GENERATOR,
     origins::GENERATOR,

@@ -53,6 +53,61 @@ fn an_operator_settles_pivots_and_reads_the_last_disk() {
 }
 
 #[test]
+fn an_operator_recovers_a_cluster_and_releases_its_sagas() {
+    let mut cluster = Cluster::empty();
+    cluster.program = "shop";
+    cluster.found(1, |_| String::new());
+    for key in ["paid", "unpaid"] {
+        await_order(&cluster, 1, key, "Stuck");
+    }
+    cluster.fails("sagas lift-hold --dir @1", "does not come from a recovery");
+    let recover = format!("recover {} --cluster 2", cluster.node(1));
+    cluster.fails(&recover, "open in another process");
+    cluster.processes.kill([1]);
+    assert_contains(&cluster.succeeds(&format!("{recover} --plan")), "chosen");
+    cluster.fails(&format!("{recover} --with @9"), "--accept-loss");
+    assert_contains(&cluster.create("recover", 1, "--cluster 2"), "Open sagas on hold: 2.");
+    cluster.start(1);
+    cluster.await_ready(1);
+
+    // The new member restores the snapshot, and forwards all the commands below.
+    let store = cluster.prepare(2, "--cluster 2");
+    cluster.change(&[1], &format!("add {} --store {store} --timeout 100", cluster.named(2))).unwrap();
+    cluster.await_ready(2);
+    std::fs::write(cluster.path("bank"), "").unwrap();
+    for key in ["cancelled", "new", "late"] {
+        await_order(&cluster, 2, key, "Held");
+    }
+    cluster.fails("sagas retry paid --dir @2", "is held");
+    cluster.fails("sagas cancel new --dir @2", "is held");
+    cluster.fails("sagas resolve new charge --done --result 17 --dir @2", "another step comes first");
+    for finding in [
+        "resolve paid charge --done --result 17",
+        "resolve unpaid charge --without-effect",
+        "resolve cancelled reserve --done",
+        "cancel cancelled --held",
+        "resolve cancelled reserve --undone",
+    ] {
+        assert_contains(&cluster.succeeds(&format!("sagas {finding} --dir @2")), "Held");
+    }
+    assert_contains(&cluster.succeeds("sagas release paid --dir @2"), "Completed");
+    cluster.fails("sagas release --all --dir @2", "--reconciled-up-to");
+    cluster.succeeds("sagas release --all --reconciled-up-to 4 --dir @2");
+    for (key, status) in
+        [("unpaid", "Compensated"), ("cancelled", "Compensated"), ("new", "Completed"), ("later", "Held")]
+    {
+        await_order(&cluster, 2, key, status);
+    }
+    cluster.succeeds("sagas lift-hold --dir @2");
+    await_order(&cluster, 2, "after", "Completed");
+    assert_eq!(
+        cluster.succeeds("sagas list --stuck --dir @2").lines().count(),
+        2,
+        "`late` and `later` stay held"
+    );
+}
+
+#[test]
 fn an_operator_replaces_a_node_and_resolves_stuck_sagas() {
     let mut cluster = Cluster::empty();
     cluster.program = "shop";

@@ -7,6 +7,8 @@
     reason = "the adapter runs on real time and threads"
 )]
 
+#[cfg(feature = "raft")]
+mod archive;
 mod calls;
 mod compaction;
 mod fixture;
@@ -18,6 +20,8 @@ mod kills;
 mod operators;
 #[cfg(feature = "tokio")]
 mod paused;
+#[cfg(feature = "raft")]
+mod recovery;
 #[cfg(feature = "raft")]
 mod replicated;
 mod stored_values;

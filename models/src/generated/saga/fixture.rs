@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate::durable::{Record, Recover};
 use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::internal::saga::hold_all;
 use quorate::machine::{Context, Effect, EffectOf, Input, Machine, RecordOf};
 use quorate::saga::Version;
 use quorate::saga::workflow::{
@@ -15,12 +16,20 @@ use quorate::time::Time;
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 pub(super) const START: WallTime = WallTime(1 << 60);
 
+#[derive(Clone)]
 pub(super) struct Fixture {
     pub(super) engine: Engine,
     host: Host,
 }
 
-#[derive(Default)]
+/// The disk that survives a disaster.
+#[derive(Clone)]
+pub(super) struct Backup {
+    owner: Member,
+    disk: DiskOf<Engine>,
+}
+
+#[derive(Clone, Default)]
 struct Host {
     now: WallTime,
     timer: Option<WallTime>,
@@ -33,6 +42,25 @@ struct Host {
 impl Fixture {
     pub(super) fn new(config: &Config) -> Self {
         Self { engine: Engine::new(member(config)).unwrap(), host: Host::default() }
+    }
+
+    /// The engine of a new cluster that is recovered from `backup`. Gives `config` a new id and nonce.
+    pub(super) fn recovered(Backup { owner, mut disk }: Backup, config: &mut Config) -> Self {
+        config.cluster.0 += 1;
+        config.nonce += 1;
+        hold_all(owner, &mut disk, config.cluster).unwrap();
+        Self {
+            engine: Engine::recover(member(config), &disk, 0).unwrap(),
+            host: Host { disk, ..Host::default() },
+        }
+    }
+
+    /// A copy of the disk, without the last `lost_records` of the last step.
+    pub(super) fn backup(&self, config: &Config, lost_records: usize) -> Backup {
+        let mut host = self.host.clone();
+        host.records.truncate(host.records.len() - lost_records);
+        host.write();
+        Backup { owner: member(config), disk: host.disk }
     }
 
     pub(super) fn send(&mut self, now: WallTime, command: Command) -> Vec<Notice> {

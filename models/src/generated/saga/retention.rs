@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate::internal::saga::{ArchivePressure, archive_pressure};
 use quorate::saga::workflow::{Command, Config, Notice, Plan, PlanStep, Returned, WallTime, Work, Workflow};
 use quorate::saga::{Kind, Version};
 
@@ -34,6 +35,9 @@ fn run(run: &mut Run) {
     small_steps_back_after_a_large_one_expire_nothing();
     if random.one_in(6) {
         a_burst_of_deadlines_calls_no_overdue_pivot(random.index(2));
+    }
+    if random.one_in(4) {
+        the_pressure_follows_the_archive(&mut random);
     }
     repeat_starts(random, run);
 }
@@ -122,6 +126,32 @@ fn runs(fixture: &mut Fixture, now: WallTime, key: usize) -> bool {
     let Some(Notice::Call(call)) = fixture.send(now, start("order", key)).pop() else { return false };
     fixture.send(now, call.answer(Returned::Done([].into())));
     true
+}
+
+/// The pressure rises at 80% and at a rejected start, and falls only below 70%.
+fn the_pressure_follows_the_archive(random: &mut Dice) {
+    let mut config = config(1, None);
+    config.max_archive_bytes = 10_000;
+    let mut fixture = Fixture::new(&config);
+    let mut now = START;
+    let mut expected = ArchivePressure::Normal;
+    for key in 0..200 {
+        now = now.after(SECOND * random.pick(&[0, 1, 1, 2, 30]));
+        let mut command = Some(start("order", key));
+        while let Some(sent) = command.take() {
+            match fixture.send(now, sent).pop() {
+                Some(Notice::Call(call)) => command = Some(call.answer(Returned::Done([].into()))),
+                Some(Notice::Refused { .. }) => expected = ArchivePressure::Rejecting,
+                _ => {}
+            }
+            expected = match fixture.engine.archive_bytes() {
+                ..7000 => ArchivePressure::Normal,
+                7000..8000 => expected,
+                _ => expected.max(ArchivePressure::NearlyFull),
+            };
+            assert_eq!(archive_pressure(&fixture.engine), expected);
+        }
+    }
 }
 
 fn a_saga_from_a_wrong_clock_does_not_expire_its_block() {

@@ -1,0 +1,67 @@
+use quorate::driver::sagas::{Error, Filter, Refusal, Report, Resolution, Saga, Sagas, Status, StepStatus};
+
+/// What the stock, the bank and the carrier have on record for one order.
+struct Findings {
+    reservation: Option<String>,
+    is_reservation_released: bool,
+    payment: Option<String>,
+    parcel: Option<String>,
+}
+
+/// Starts the `recent_orders` that were lost, and reconciles all held sagas. `look_up` returns `None` if a
+/// system cannot tell what happened. Returns the keys of the sagas that need a person.
+fn reconcile_all(
+    sagas: &Sagas,
+    order: &Saga<u32>,
+    recent_orders: &[(String, u32)],
+    look_up: impl Fn(&str) -> Option<Findings>,
+) -> Result<Vec<String>, Error> {
+    for (key, input) in recent_orders {
+        sagas.start_or_get(order, key, input).wait()?;
+    }
+    let mut unresolved = Vec::new();
+    let mut after = None;
+    loop {
+        let page = sagas.list(Filter::NeedsOperator, after, 100).wait()?;
+        let Some(last) = page.last() else { return Ok(unresolved) };
+        after = Some(last.id());
+        for report in page.iter().filter(|report| report.status() == Status::Held) {
+            match look_up(report.key()).map(|found| reconcile(sagas, report, &found)) {
+                Some(Ok(())) => {}
+                // A refusal means that the findings contradict the saga, which stays held.
+                None | Some(Err(Error::Refused(_))) => unresolved.push(report.key().to_owned()),
+                Some(Err(error)) => return Err(error),
+            }
+        }
+    }
+}
+
+fn reconcile(sagas: &Sagas, report: &Report, found: &Findings) -> Result<(), Error> {
+    let key = report.key();
+    if found.payment.is_some() && report.cause().is_some() {
+        // The surviving disk has a cancellation that never committed. Compensating would release paid goods.
+        return Err(Error::Refused(Refusal::PastPivot));
+    }
+    // Record every step that has an effect, in order. An earlier run may have recorded some of them.
+    let results = [("reserve", &found.reservation), ("charge", &found.payment), ("ship", &found.parcel)];
+    for (name, result) in results {
+        let is_recorded = report.steps().iter().any(|step| {
+            let is_undone = step.status == StepStatus::Undone && found.is_reservation_released;
+            step.name == name && (step.status == StepStatus::Done || is_undone)
+        });
+        if let Some(result) = result.as_ref().filter(|_| !is_recorded) {
+            sagas.complete(key, name, result).wait()?;
+        }
+    }
+    if found.is_reservation_released {
+        match sagas.cancel_held(key).wait() {
+            // The charge was called, but the bank has no payment.
+            Err(Error::Refused(Refusal::PastPivot)) => {
+                sagas.resolve(key, "charge", Resolution::WithoutEffect).wait()?
+            }
+            outcome => outcome?,
+        };
+        sagas.resolve(key, "reserve", Resolution::Succeeded).wait()?;
+    }
+    sagas.release(key).wait().map(drop)
+}
