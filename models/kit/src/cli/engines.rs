@@ -36,8 +36,11 @@ impl Engine {
     }
 }
 
-/// Switches each of `checks` to the stateright engine. Checks that it cannot run are skipped with a notice,
-/// or are an error if the user named them or nothing else is left.
+/// Returns the stateright version of each of `checks`. If stateright does not support a check, we skip that
+/// check and print a notice.
+///
+/// # Errors
+/// A check is unsupported, and either the user has selected worlds by name or no supported check remains.
 pub(super) fn on_stateright(
     checks: &[&dyn Check],
     args: &CheckArgs,

@@ -248,7 +248,9 @@ struct Configuration<T> {
     unneeded: Option<T>,
 }
 
-/// A `Configuration` without `used`, as a key of `Search::visited`.
+/// The key of `Search::visited`: the fields that identify a `Configuration`. The counts of applied operations
+/// of unknown outcome (`used`) go into the map's value instead, because `is_new` compares them by size and
+/// not for equality. `unneeded` is only a hint for pruning, and is not stored.
 #[derive(PartialEq, Eq, Hash)]
 struct VisitedKey<T> {
     at: usize,

@@ -163,9 +163,10 @@ impl<'a> VersionOrder<'a> {
             self.check_session(session)?;
         }
         let count = self.found.all.len();
-        // Nodes below `count` are real accesses, and the others are the extra nodes for reads. A cycle with a
-        // single write only says that the write is not older than itself. A cycle through two writes is a
-        // violation.
+        // An edge means that its target is at least as new as its source. The graph nodes below `count` are
+        // accesses, of which only writes have edges. The others are the helper nodes of `self.reads`. A cycle
+        // through one write is harmless: it only says that the write is at least as new as itself. A cycle
+        // through two writes is a violation, because each would have to follow the other.
         let is_knot = |knot: &&Vec<usize>| knot.iter().filter(|node| **node < count).count() > 1;
         let knots = strongly_connected_components(&self.edges);
         let Some(knot) = knots.iter().filter(is_knot).min_by_key(|knot| knot.len()) else { return Ok(()) };

@@ -123,8 +123,9 @@ pub trait Environment<S: Spec> {
         true
     }
 
-    /// Whether a node's messages to itself overtake its unanswered reads from disk, as in a runtime that reads in the
-    /// background. By default, both arrive in the order of their effects.
+    /// Whether a message that a node sends to itself arrives before the results of disk reads that the node
+    /// requested earlier. That models a runtime that reads in the background. By default, such messages and
+    /// read results arrive in the order in which the node emitted the messages and the read requests.
     fn loopbacks_overtake_reads(&self) -> bool {
         false
     }

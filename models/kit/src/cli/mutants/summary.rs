@@ -99,8 +99,9 @@ pub(super) fn violated_properties(grade: &Grade) -> Option<String> {
     }
 }
 
-/// The remarks below the table for one mutant: the explanations from its file, and how the findings
-/// contradict them.
+/// Formats the notes that are printed below the table for one mutant. They give the details of its result,
+/// such as a claim in the mutant's file that turned out wrong. They also quote that file's reasons why the
+/// mutant is harmless, or why the search or the simulator misses it.
 fn remarks(grade: &Grade, width: u16) -> String {
     let head = format!("{}/{} ", grade.protocol, grade.name);
     let mut said: Vec<String> = Vec::new();
