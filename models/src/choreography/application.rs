@@ -75,7 +75,8 @@ pub(super) fn requests(
     }
 }
 
-/// Whether the reply to a request waits for the disk. The request is not repeated meanwhile.
+/// Whether the node has already answered `request`, but holds the reply back until its records are durable.
+/// We do not repeat the request meanwhile.
 fn is_reply_pending(node: &Node<ChoreographySpec>, request: &Request<()>) -> bool {
     let of = request.id();
     node.ledger.pending().any(|held| match held {
@@ -155,7 +156,9 @@ pub(super) fn reported_stuck_steps(
     machine.sagas().flat_map(of).collect()
 }
 
-/// The resolutions that a truthful operator may report for a stuck step. A step settled by hand is settled for good.
+/// The resolutions that an operator may report for a stuck step without contradicting what has happened.
+/// `back` says whether the saga is compensating. The operator may do or undo the step by hand, which is then
+/// final.
 pub(super) fn truthful_resolutions(
     past: &SagaHistory,
     plan: &Definition,
@@ -187,7 +190,8 @@ pub(super) fn possible_answers(
     let mut answer = |action, outcome, attempt| answers.push(Answer { key, attempt, action, outcome });
     let may_refuse = never || menu.refusals && !done && kind != Some(Kind::Retriable);
     if past.is_called(Action::Do, step) {
-        // An answer from before the undo may arrive late.
+        // The step may have been undone since. An application that survives crashes can still deliver its
+        // earlier `Done` late.
         if !never || menu.applications_survive_crashes && done {
             answer(Action::Do, Outcome::Done, 0);
         }

@@ -20,7 +20,8 @@ pub struct History {
 pub struct SagaHistory {
     /// The id of the saga.
     pub saga: GlobalSagaId,
-    /// The steps that applications were called to do, probe and undo, and may still answer for.
+    /// The calls that applications have received and may still answer. There is one set of steps each for
+    /// `Do`, `Probe` and `Undo`.
     pub called: [StepSet; 3],
     /// The steps that applications were ever called to do.
     pub called_to_do: StepSet,
@@ -28,7 +29,7 @@ pub struct SagaHistory {
     pub done: StepSet,
     /// The steps whose effect was undone.
     pub undone: StepSet,
-    /// The steps that an application has refused or undone, and so never does afterwards.
+    /// The steps that an application has refused or undone. It never does such a step afterwards.
     pub ruled_out: StepSet,
     /// The steps that are durably done at their participant.
     pub durably_done: StepSet,
@@ -44,7 +45,7 @@ pub struct SagaHistory {
     pub forgotten_by: u64,
 }
 
-/// The bit of a node in such a mask.
+/// The bit of `node` in masks such as `SagaHistory::notified_of_end`.
 #[must_use]
 pub(super) fn node_bit(node: NodeId) -> u64 {
     u32::try_from(node.0).ok().and_then(|place| 1_u64.checked_shl(place)).unwrap_or(0)
@@ -83,7 +84,8 @@ impl SagaHistory {
         self.done.difference(self.undone)
     }
 
-    /// Whether these steps have no effect, and cannot get one through the calls so far.
+    /// Whether none of `steps` has an effect now, and no `Do` call that was already made can still give it
+    /// one.
     #[must_use]
     pub fn are_without_effect(&self, steps: StepSet) -> bool {
         steps.intersection(self.with_effect()).is_empty()
@@ -110,8 +112,8 @@ impl SagaHistory {
         self.called.iter_mut().for_each(|called| *called = called.difference(steps));
     }
 
-    /// The application answers, so the reported outcome has happened by then. It does not act on calls that it has
-    /// forgotten.
+    /// Records an application's answer. The model lets a step take effect at the moment of the answer. If
+    /// `once` is set, the application then forgets the call, so it cannot answer it again.
     pub(super) fn on_answer(&mut self, answer: &Answer, once: bool) {
         let step = StepSet::of(answer.key.step);
         if once && let Some(called) = self.called.get_mut(action_index(answer.action)) {
@@ -136,7 +138,8 @@ impl SagaHistory {
         self.ruled_out = self.ruled_out.union(step);
     }
 
-    /// The stuck steps of which an operator was notified, in the current direction.
+    /// The stuck steps of which an operator was notified: during the compensation if `back` is set, and
+    /// otherwise before it.
     pub(super) const fn stuck(&self, back: bool) -> StepSet {
         let [forward, backward] = self.stuck;
         if back { backward } else { forward }

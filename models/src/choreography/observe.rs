@@ -33,7 +33,8 @@ pub(super) fn observe(
     if matches!(seen.event, Event::Recovered) {
         ensure(history.sagas.iter().all(|past| has_promises(spec, seen, past)), PROMISES_SURVIVE)?;
     }
-    // Outputs of a crash may have left before the records that became durable with it.
+    // A crash event lists both the outputs that were sent before the crash and the records that survived it.
+    // An output may be older than those records, so keep the earlier history to check it against.
     let prior = matches!(seen.event, Event::Crashed).then(|| history.clone());
     for record in seen.durable {
         observe_record(spec, seen, record, history)?;
@@ -151,7 +152,8 @@ fn observe_entry(
 ) -> Result<(), &'static str> {
     match entry {
         Entry::Saga { saga, .. } => {
-            // Records that became durable in a crash may have been written before the low watermark was raised.
+            // No record may be written for a saga below the low watermark, because that saga is forgotten. A
+            // crash is exempt: it can make a record durable together with a later rise of the watermark.
             let is_late = saga.saga < durable_state::low_watermark(seen.node_after.disk(), saga.initiator);
             ensure(matches!(seen.event, Event::Crashed) || !is_late, FORGOTTEN)?;
             if saga.initiator == seen.node && history.saga(*saga).is_none() {
@@ -190,7 +192,8 @@ fn observe_step_outcome(past: &mut SagaHistory, plan: &Definition, event: Fact) 
 struct OutputCheck<'a, 'b> {
     spec: &'a ChoreographySpec,
     seen: &'a Observed<'b>,
-    /// The history before the event, if outputs may have left before the records of the event (in a crash).
+    /// In a crash event, the history before the event, because the outputs may be older than the event's
+    /// records.
     prior: Option<History>,
     history: &'a mut History,
 }
@@ -243,8 +246,8 @@ impl OutputCheck<'_, '_> {
         }
     }
 
-    /// The durable state of the saga that an output is about. `None` if the saga was forgotten in the same crash: its
-    /// state may have existed when the output left.
+    /// The durable state of the saga that an output is about. `None` if this is a crash event whose records
+    /// forget the saga: the state may still have existed when the output was sent.
     fn read_durable_saga(
         &self,
         saga: GlobalSagaId,
@@ -284,8 +287,9 @@ impl OutputCheck<'_, '_> {
         Ok(())
     }
 
-    /// Checks that the attempt number of a call follows the durable failed attempts, across restarts. In a crash, the
-    /// call may have left before a failed attempt that became durable with it.
+    /// Checks that the attempt number of a call matches the durable count of failed attempts, even across
+    /// restarts. In a crash event, the call may be older than a failed attempt that the same event made
+    /// durable.
     fn check_attempt(
         &self,
         call: &Call<()>,

@@ -32,7 +32,7 @@ const FIRST_PROBE: u64 = 1 << 16;
 const REQUESTS_MAX: u64 = 4000;
 
 impl ChoreographySpec {
-    /// The protocol with parameters drawn for one run, such as the number of nodes, optional features and small limits.
+    /// Picks a random configuration for one run: the number of nodes, optional features and small limits.
     pub fn sampled(dice: &mut Rng) -> Self {
         let nodes = dice.between(2, 4);
         let initiators = dice.between(1, nodes);
@@ -83,7 +83,8 @@ impl Simulated for ChoreographySpec {
         TIMEOUT
     }
 
-    /// The initiator of the running saga, once for each saga: it collects the results.
+    /// Targets the initiator of a running saga, because the initiator collects the results. The saga's id
+    /// stands in for a term, so each such saga counts as a new target.
     fn fault_target(&self, world: &World<Self>) -> Option<(NodeId, u64)> {
         let running = |(id, machine): (NodeId, &Participant<()>)| {
             let own = machine.sagas().map(|(saga, _)| saga).filter(|saga| saga.initiator == id);
@@ -200,7 +201,8 @@ impl Simulated for ChoreographySpec {
     }
 }
 
-/// Whether a participant retains a saga that was begun under faults, of that initiator or of any.
+/// Whether a participant still keeps a saga that was begun while faults were injected. If `initiator` is
+/// given, only its sagas count.
 fn has_old_saga(machine: &Participant<()>, initiator: Option<NodeId>) -> bool {
     machine.sagas().any(|(saga, _)| {
         saga.saga.0 < FIRST_PROBE && initiator.is_none_or(|initiator| initiator == saga.initiator)
@@ -271,8 +273,9 @@ impl ChoreographySpec {
             .then_some((id, Request::Answer(answer)))
     }
 
-    /// Forgets ended sagas. Begins a probe saga at each initiator that runs none while a participant retains an old
-    /// one.
+    /// Forgets a saga that has ended, or else begins a probe saga at an initiator that has no saga left.
+    /// After the first probe, we do that only while some participant still keeps an old saga of that
+    /// initiator.
     fn forget_or_begin(&self, world: &World<Self>, serial: u64) -> Option<(NodeId, Request<()>)> {
         let initiators =
             || world.ids().zip(world.machines()).filter(|(id, _)| id.0 < self.allowed_requests.initiators);

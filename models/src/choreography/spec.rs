@@ -24,7 +24,7 @@ const CLUSTER: ClusterId = ClusterId(1);
 pub struct ChoreographySpec {
     /// The sagas as plain data.
     pub plans: Vec<Plan>,
-    /// Their definitions. Sagas use them in turn.
+    /// The definition of each plan. Sagas use them round-robin.
     pub definitions: Vec<Definition>,
     /// The configuration of each participant.
     pub configs: Vec<Arc<Config>>,
@@ -32,7 +32,8 @@ pub struct ChoreographySpec {
     pub allowed_requests: AllowedRequests,
     /// The outcomes that the world must reach.
     pub expect: Vec<Expect>,
-    /// Whether logs are canonical, so that worlds differ by durable state and not by the history of the log.
+    /// Whether the search rewrites each log to a canonical form, so that nodes whose logs restore the same
+    /// state count as equal.
     pub canonical_logs: bool,
 }
 
@@ -158,7 +159,8 @@ impl ReductionClaims<Self> for ChoreographySpec {
         true
     }
 
-    /// Only if it saves time, or if a log would grow without limit: see `canonicalize.rs`.
+    /// See `canonicalize.rs`. A world sets `canonical_logs` only if that speeds up its search, or if a log
+    /// would otherwise grow without limit.
     fn canonicalize(
         &self,
         id: NodeId,

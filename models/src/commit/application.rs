@@ -34,7 +34,8 @@ pub(super) fn requests(
     }
 }
 
-/// The next planned transaction, once the one before it has progressed far enough; and cancellations.
+/// Adds the requests that the coordinator may receive: write-offs, cancellations, and the next planned
+/// transaction. Unless `spec.overlaps` is set, that transaction waits until the coordinator has no other.
 fn coordinator_requests(
     spec: &CommitSpec,
     world: &World<CommitSpec>,
@@ -61,7 +62,8 @@ fn coordinator_requests(
     }
 }
 
-/// The pending requests of an application: its vote, the confirmation of an instruction, or a question after a crash.
+/// Adds the requests that a participant's application still has to make: its vote, the confirmation of an
+/// instruction, or a query for the outcome after a crash.
 pub(super) fn participant_requests(
     spec: &CommitSpec,
     world: &World<CommitSpec>,
@@ -103,7 +105,7 @@ pub(super) fn operator_requests(
 ) {
     if world.history().resolved < spec.resolutions {
         let in_doubt = participant::Phase::InDoubt { heuristic: None };
-        // An operator only learns of the doubt once the vote was sent.
+        // An operator can see that a participant is in doubt only once its vote has been sent.
         let voted = |tx| {
             let transaction = world.history().transaction(tx);
             transaction

@@ -13,20 +13,21 @@ pub struct History {
     pub requested: u64,
     /// How many heuristic decisions operators have made.
     pub resolved: usize,
-    /// The requested transactions whose request was not answered since the coordinator last started.
+    /// The requests to begin a transaction that the coordinator has not answered yet. A crash of the
+    /// coordinator drops them.
     pub pending: SmallVec<[Pending; 1]>,
-    /// The transactions whose ids are known to their applications, ascending.
+    /// The transactions whose id the coordinator has reported in `Begun`, sorted by id.
     pub transactions: SmallVec<[TransactionHistory; 2]>,
     /// The write-off that an operator has requested.
     pub write_off: Option<Box<WriteOffHistory>>,
 }
 
-/// A requested write-off.
+/// An operator's request to write off a participant, that is, to declare it lost for good.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct WriteOffHistory {
     /// The participant.
     pub participant: NodeId,
-    /// The numbers of the transactions that waited for it.
+    /// The numbers of the transactions that were waiting for this participant.
     pub numbers: Vec<u64>,
     /// Whether it was requested since the coordinator last started.
     pub is_requested: bool,
@@ -52,11 +53,12 @@ pub struct TransactionHistory {
     pub id: RequestId,
     /// Its id.
     pub tx: TxId,
-    /// Its presumption.
+    /// The mode, which says what outcome is presumed if the coordinator has no record of the transaction.
     pub mode: Mode,
     /// The outcome that was first sent or reported.
     pub outcome: Option<Outcome>,
-    /// Whether the coordinator's application was notified since the coordinator last started.
+    /// Whether the coordinator has reported the outcome (or `OutcomeUnknown`) to its application since it
+    /// last started.
     pub outcome_notified: bool,
     /// Its participants, ascending.
     pub participants: SmallVec<[ParticipantHistory; 3]>,
@@ -69,15 +71,18 @@ pub struct ParticipantHistory {
     pub node: NodeId,
     /// The state of its application.
     pub app: ApplicationState,
-    /// The first vote that was sent; for a single participant, the last vote of its application.
+    /// The first vote that the participant sent. In a one-phase transaction, this is the last vote that its
+    /// application gave.
     pub vote: Option<Vote>,
-    /// Whether it sent or reported something that would become false if it voted yes later.
+    /// Whether the participant has sent or reported something that rules out a later yes vote, such as a no
+    /// vote or an outcome.
     pub cannot_vote_yes: bool,
-    /// The instruction to its application.
+    /// The `Commit` or `Abort` notice that the application has received, if any.
     pub instruction: Option<Instruction>,
     /// An operator's decision, as reported to its application.
     pub heuristic: Option<Outcome>,
-    /// Whether its application was notified of damage.
+    /// Whether the application was notified of heuristic damage: an operator's decision here contradicts the
+    /// outcome.
     pub damage_notified: bool,
     /// Whether the coordinator's application was notified of that damage.
     pub damage_notified_at_coordinator: bool,
@@ -88,7 +93,8 @@ pub struct ParticipantHistory {
 pub struct Instruction {
     /// Commit: apply the work. Abort: undo it.
     pub outcome: Outcome,
-    /// Its position.
+    /// The sequence number of the instruction at its participant, by which an application can detect
+    /// duplicates.
     pub position: u64,
 }
 
@@ -99,11 +105,11 @@ pub enum ApplicationState {
     Idle,
     /// It was asked to prepare.
     Preparing,
-    /// It is prepared and has voted yes.
+    /// It has voted yes, or has reported that its prepare failed. In both cases it waits for an instruction.
     Ready,
     /// It voted no or read-only. A crash resets it to idle if the node forgets the transaction.
     Declined,
-    /// It recovered from a crash with something prepared.
+    /// It has restarted after a crash, may hold prepared work, and has not asked for the outcome yet.
     Recovered,
     /// It has asked for the outcome after a crash.
     Inquiring,
@@ -113,12 +119,12 @@ pub enum ApplicationState {
     HeuristicDamage,
     /// It has confirmed its instruction.
     Done,
-    /// It has nothing left to do.
+    /// The participant has refused its vote or its query, so it has released its work without an instruction.
     Finished,
 }
 
 impl TransactionHistory {
-    /// Whether its only participant decides.
+    /// Whether the transaction has a single participant, which then decides the outcome itself.
     #[must_use]
     pub fn is_one_phase(&self) -> bool {
         self.participants.len() == 1
@@ -167,7 +173,7 @@ impl History {
         self.transaction_mut(tx)?.participants.iter_mut().find(|part| part.node == node)
     }
 
-    /// The coordinator has assigned the id `tx` to the request `id`.
+    /// Records that the coordinator has assigned the id `tx` to the request `id`.
     pub(super) fn begin(&mut self, id: RequestId, tx: TxId) {
         let same = |pending: &Pending| pending.id == id && pending.coordinator == tx.coordinator;
         let Some(at) = self.pending.iter().position(same) else { return };

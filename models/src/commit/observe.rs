@@ -1,6 +1,7 @@
 //! Checks the properties of one event of a node, and updates the ghost state that they need.
 //!
-//! Properties of all nodes together are checked before the invariants of the single node.
+//! The protocol's properties are checked before the node's own invariants (`check`). So if an event violates
+//! both, the report names the property.
 
 use quorate::commit::{JOURNAL, Mode, Outcome, Rejection, TxId, Vote, coordinator, participant};
 use quorate::durable::Record;
@@ -86,7 +87,8 @@ fn on_request(
             }
         }
         Either::Right(participant::Request::Fail { tx }) => {
-            // Like an application that is prepared, it waits for an instruction.
+            // A failed prepare may have left partial work behind. So the application waits for an
+            // instruction, as it does after a yes vote.
             if let Some(part) = history.participant_mut(*tx, seen.node) {
                 part.app = ApplicationState::Ready;
             }
@@ -106,12 +108,13 @@ fn on_request(
             let decides = matches!(phase, Some(participant::Phase::InDoubt { heuristic: Some(_) }));
             history.resolved += usize::from(decides);
         }
-        // The other requests change an application's state only through their answers.
+        // The other requests do not change an application's state. Only the notices that answer them do.
         Either::Right(_) | Either::Left(_) => {}
     }
 }
 
-/// A crash loses what is not on disk; what an application has prepared survives.
+/// Updates the history for a crash. The node loses whatever is not on its disk, but its application keeps the
+/// work that it has prepared.
 fn on_crash(spec: &CommitSpec, seen: &CommitObservation<'_>, history: &mut History) {
     history.pending.retain(|pending| pending.coordinator != seen.node);
     for transaction in &mut history.transactions {
@@ -125,7 +128,8 @@ fn on_crash(spec: &CommitSpec, seen: &CommitObservation<'_>, history: &mut Histo
                 ApplicationState::Preparing | ApplicationState::Ready | ApplicationState::Inquiring => {
                     ApplicationState::Recovered
                 }
-                // An application that goes by positions carries out each instruction as it receives it.
+                // An application that detects duplicates by position carries out each instruction on receipt,
+                // so a crash cannot interrupt it.
                 ApplicationState::Executing if spec.positions => ApplicationState::Done,
                 ApplicationState::Executing => ApplicationState::Recovered,
                 ApplicationState::HeuristicDamage => ApplicationState::Done,
@@ -139,7 +143,8 @@ fn on_crash(spec: &CommitSpec, seen: &CommitObservation<'_>, history: &mut Histo
     }
 }
 
-/// An application that sends nothing after its vote behaves like one that does not know the transaction.
+/// With `minimal_applications`, an application makes no request after its vote. Resets such an application to
+/// `Idle`, so that the search does not distinguish states that behave the same.
 fn reset_minimal_applications(spec: &CommitSpec, history: &mut History) {
     let parts = history.transactions.iter_mut().flat_map(|transaction| &mut transaction.participants);
     for part in parts.filter(|_| spec.minimal_applications) {
@@ -151,7 +156,8 @@ fn reset_minimal_applications(spec: &CommitSpec, history: &mut History) {
     }
 }
 
-/// Checks that an outcome is valid and agrees with every earlier one.
+/// Checks that a commit has a yes or read-only vote from every participant, and that `outcome` agrees with
+/// every outcome seen earlier. Records it if it is the first.
 pub(super) fn check_outcome(transaction: &mut TransactionHistory, outcome: Outcome) -> CheckResult {
     let in_favour = |part: &ParticipantHistory| matches!(part.vote, Some(Vote::Yes | Vote::ReadOnly));
     ensure(outcome == Outcome::Abort || transaction.participants.iter().all(in_favour), VALIDITY)?;
@@ -174,8 +180,9 @@ fn check_message(
             check_outcome(transaction, *outcome)?;
             decision_is_durable(seen, transaction, *outcome)
         }
-        // Of a forgotten transaction, the answer is the presumption. Whether it is true for those who may still ask
-        // is another property (`REMEMBERED`).
+        // If the coordinator has forgotten the transaction, it answers with the presumed outcome, which may
+        // differ from the real one. That is harmless if no participant is still in doubt, and `REMEMBERED`
+        // checks that. So here we check only answers about a transaction that it still has.
         (Either::Left(coordinator), Message::Answer { outcome: Some(outcome), .. }) => {
             if coordinator.phase(tx) == Some(coordinator::Phase::Decided(*outcome)) {
                 check_outcome(transaction, *outcome)?;
@@ -208,7 +215,8 @@ fn check_message(
 fn check_vote(seen: &CommitObservation<'_>, transaction: &mut TransactionHistory, vote: Vote) -> CheckResult {
     let (tx, outcome) = (transaction.tx, transaction.outcome);
     let written = has_participant_entry(seen, tx, |entry| match (vote, entry) {
-        // The participant may have learned the outcome by now.
+        // Any entry is enough for a yes vote, because the participant may have learned the outcome since it
+        // prepared.
         (Vote::Yes, _) | (_, participant::Entry::Finished { .. }) => true,
         (Vote::No, participant::Entry::Decided { outcome: known, .. }) => *known == Outcome::Abort,
         _ => false,
@@ -222,8 +230,9 @@ fn check_vote(seen: &CommitObservation<'_>, transaction: &mut TransactionHistory
         None => part.vote = Some(vote),
         Some(said) if said == vote => {}
         Some(said) => {
-            // The participant has learned of the abort, perhaps from a presumption, which the history does not
-            // record.
+            // A participant that has voted yes may later answer no, if it has learned that the transaction
+            // aborted. It may have learned that from a presumed outcome, which the history does not record.
+            // So we only require that no commit was seen.
             ensure(vote == Vote::No && said == Vote::Yes && outcome != Some(Outcome::Commit), ONE_VOTE)?;
         }
     }
@@ -354,7 +363,8 @@ fn on_participant_notice(
     Ok(())
 }
 
-/// A refusal that makes an application release what it has prepared implies that the transaction has aborted.
+/// Handles a refused vote or query. Some refusals make the application release its prepared work, which
+/// amounts to an abort, so we check them like any other outcome.
 fn on_refusal(
     seen: &CommitObservation<'_>,
     tx: TxId,
@@ -384,7 +394,7 @@ fn on_refusal(
     check_outcome(transaction, Outcome::Abort)
 }
 
-/// Checks an instruction to an application, to apply or to undo.
+/// Checks a `Commit` or `Abort` notice to a participant's application, and records it.
 fn on_instruction(
     seen: &CommitObservation<'_>,
     tx: TxId,
@@ -410,8 +420,8 @@ fn on_instruction(
         part.heuristic.get_or_insert(told.outcome);
     }
     part.app = ApplicationState::Executing;
-    // The instruction is already carried out if the disk says so, or if its position is not above the one passed to
-    // recovery.
+    // The application has already carried out the instruction if the participant's disk says so, or if the
+    // application passed this position or a later one to `recover` as applied.
     let done = match last_participant_entry(seen.node_after.disk(), tx) {
         Some(participant::Entry::Prepared { heuristic: Some(heuristic), .. }) => heuristic.done,
         Some(participant::Entry::Decided { done, .. }) => *done,
@@ -419,7 +429,8 @@ fn on_instruction(
         _ => false,
     };
     let done = done || told.position <= seen.applied_before;
-    // An application that asks is answered, even if it has carried out the instruction in the meantime.
+    // A restart must not repeat such an instruction. Other events may, because the participant answers a
+    // query even if the application has carried out the instruction in the meantime.
     ensure(!(done && matches!(seen.event, Event::Started)), ONE_INSTRUCTION)?;
     match part.instruction {
         Some(before) => ensure(before == told, ONE_INSTRUCTION)?,
@@ -435,7 +446,7 @@ fn on_instruction(
     }
 }
 
-/// Only a message with the outcome ends a doubt.
+/// Checks that a participant stops being in doubt only when it receives a message with the outcome.
 fn check_no_unilateral_decision(seen: &CommitObservation<'_>) -> CheckResult {
     let (Either::Right(before), Either::Right(after)) = (seen.before, seen.after) else { return Ok(()) };
     let told = match &seen.event {
@@ -452,15 +463,18 @@ fn check_no_unilateral_decision(seen: &CommitObservation<'_>) -> CheckResult {
         Some(participant::Phase::Decided(outcome) | participant::Phase::Finished(Some(outcome))) => {
             told == Some((tx, outcome))
         }
-        // The outcome confirms an operator's decision that is carried out, and the limit on tombstones drops it at
-        // once.
+        // The transaction can be forgotten in the same step: the outcome confirms an operator's decision that
+        // is already carried out, and `max_tombstones` evicts the finished transaction immediately. We can
+        // then check only that the message was about this transaction.
         Some(participant::Phase::Forgotten) => told.is_some_and(|(of, _)| of == tx),
         _ => false,
     });
     ensure(settled, NO_UNILATERAL_DECISION)
 }
 
-/// Checks that a decision is on the coordinator's disk, if forgetting it would contradict it.
+/// Checks that a decision is on the coordinator's disk before it is announced. Under presumed abort, that is
+/// needed only for a commit with a yes vote, because otherwise no participant can be misled by the presumed
+/// outcome. In a one-phase transaction it is never needed, because the participant decides.
 fn decision_is_durable(
     seen: &CommitObservation<'_>,
     transaction: &TransactionHistory,

@@ -14,7 +14,7 @@ use quorate_check::simulate::{Rng, Simulated, to_u32, to_usize};
 use quorate_check::spec::{NoticeOf, RequestOf, TimerOf};
 use quorate_check::world::World;
 
-/// The number of requests while faults are injected.
+/// The maximum number of requests while faults are injected.
 const REQUESTS: u64 = 4_000;
 /// The number of transactions while faults are injected. Limited, since the properties examine all of them at each
 /// event.
@@ -22,19 +22,20 @@ const TRANSACTIONS: u64 = 40;
 /// The states that the runs must reach.
 const EXPECT: Expect =
     Expect { commits: true, aborts: true, cooperates: true, damages: false, forgets: false };
-/// How many of the longest periods recovery may take. A participant in doubt inquires once a period, and an
-/// application handles one transaction after the other.
+/// The time limit for recovery, as a multiple of the sum of all timeouts. It is generous because a
+/// participant in doubt inquires only once per resend interval, and applications handle one transaction at a
+/// time.
 const HEALING_PERIODS: u32 = 60;
 
 impl CommitSpec {
-    /// The protocol with parameters drawn for one run, such as the number of nodes, optional features and small limits.
+    /// Picks a random configuration for one run: the number of nodes, optional features and small limits.
     pub fn sampled(dice: &mut Rng) -> Self {
         let coordinators = dice.pick(&[1, 1, 2]).copied().unwrap_or(1);
         let participants = dice.pick(&[1, 2, 2, 3, 3, 3, 5]).copied().unwrap_or(2);
         let mut of = |all: &[u64]| dice.pick(all).copied().unwrap_or(1);
         let resend = Duration::from_millis(of(&[10, 100, 1_000]));
-        // Long enough for applications, which are asked one after the other at about the resend rate, to have all
-        // answered.
+        // The simulator makes the applications' requests one at a time, about one per resend interval. So the
+        // timeouts must span many intervals, or they would expire before all applications have voted.
         let (votes, readiness) = (resend * to_u32(of(&[16, 30, 60])), resend * to_u32(of(&[16, 30, 60])));
         let (transactions, tombstones) = (of(&[1, 2, 8, 64]), of(&[1, 2, 8, 64]));
         let (reserved, slack) = (of(&[1, 3, 1_024]), of(&[1, 4, 16]));
@@ -68,7 +69,8 @@ impl Simulated for CommitSpec {
         self.config.resend_interval.min
     }
 
-    /// A coordinator with an open transaction, until that transaction changes.
+    /// Targets a coordinator that has an open transaction. The number of its first open transaction stands in
+    /// for a term, so each such transaction counts as a new target.
     fn fault_target(&self, world: &World<Self>) -> Option<(NodeId, u64)> {
         let open = |node: &Node| {
             let coordinator = node.left()?;
@@ -171,7 +173,8 @@ impl Simulated for CommitSpec {
         }
     }
 
-    /// Applications answer all pending requests, in favour; then a new transaction begins.
+    /// After the faults, applications first make their pending requests, and vote yes. Once all nodes are
+    /// idle, we begin a new transaction to show that one can still commit.
     fn probe(&self, world: &World<Self>, serial: u64) -> Option<(NodeId, RequestOf<Self>)> {
         if let Some(owed) = self.pending_requests(world).into_iter().next() {
             return Some(owed);
@@ -242,7 +245,8 @@ fn with_random_vote(
     Some((*node, Either::Right(participant::Request::Vote { tx: *tx, vote })))
 }
 
-/// Requests to forget the damage that the coordinator's application knows of.
+/// Adds a `Forget` request for each transaction whose heuristic damage at this participant has been reported
+/// to the coordinator's application.
 fn forget_requests(
     world: &World<CommitSpec>,
     participant: &Participant,

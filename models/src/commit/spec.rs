@@ -20,14 +20,14 @@ use quorate_check::world::World;
 
 /// The cluster under check.
 const CLUSTER: ClusterId = ClusterId(1);
-/// The cluster whose participants prepare in order. [`CommitSpec`] is released with public fields only, so a field for this would
-/// break its literals.
+/// A cluster id that serves as a flag: with this id, the participants prepare one after the other. We cannot
+/// add a field for that to [`CommitSpec`], because it would break the struct literals of users.
 const ORDERED_CLUSTER: ClusterId = ClusterId(u64::MAX);
 
 /// A transaction that the world will request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlannedTransaction {
-    /// Its presumption.
+    /// The mode, which says what outcome is presumed if the coordinator has no record of the transaction.
     pub mode: Mode,
     /// Its participants.
     pub participants: Vec<NodeId>,
@@ -44,21 +44,24 @@ pub struct CommitSpec {
     pub planned: Vec<PlannedTransaction>,
     /// The votes that applications may give.
     pub votes: Vec<Vote>,
-    /// How many times an operator may decide at participants in doubt.
+    /// How many heuristic decisions operators may make. Each forces an outcome at a participant that is in
+    /// doubt.
     pub resolutions: usize,
     /// Whether a transaction may be requested before the previous one is forgotten.
     pub overlaps: bool,
     /// Whether transactions may be cancelled.
     pub cancels: bool,
-    /// Whether applications recognise repeated instructions by position, not by transaction id.
+    /// Whether applications detect duplicate instructions by their position (sequence number) instead of by
+    /// transaction id.
     pub positions: bool,
     /// Whether applications only vote: they neither confirm instructions nor ask about prepared transactions after a
     /// crash. Other worlds cover that.
     pub minimal_applications: bool,
-    /// Whether messages without effect stay in flight. Otherwise they are removed, which hides a receiver that wrongly
-    /// acts on them.
+    /// Whether messages that a correct receiver would ignore stay in flight. Otherwise the search removes
+    /// them, which saves states but would hide a bug that makes the receiver act on them.
     pub late_messages: bool,
-    /// Whether an operator may write off one participant, and the application asks for forgotten transactions.
+    /// Whether an operator may write off one participant (declare it lost for good). The coordinator's
+    /// application then also queries each transaction that the coordinator forgets.
     #[serde(default)]
     pub writes_off: bool,
     /// Whether applications may fail to prepare.
@@ -77,9 +80,10 @@ pub struct Expect {
     pub aborts: bool,
     /// A participant learns the outcome from a peer.
     pub cooperates: bool,
-    /// An operator's decision does damage.
+    /// An operator's heuristic decision contradicts the outcome.
     pub damages: bool,
-    /// A participant remembers a transaction only by its low watermark.
+    /// A participant drops its record of a transaction, and knows only from its low watermark that the
+    /// transaction is over.
     pub forgets: bool,
 }
 
@@ -268,18 +272,20 @@ impl ReductionClaims<Self> for CommitSpec {
         }
     }
 
-    /// Reduction: messages without effect are removed. A message has no effect if its receiver no longer waits for
-    /// it, and will not after a crash.
+    /// The search removes a message if its receiver no longer waits for it, and would not wait for it after a
+    /// crash either:
     ///
-    /// - A coordinator counts votes only while it collects them. After a crash it recovers decided transactions, and
-    ///   aborts those whose votes it was collecting.
-    /// - An acknowledgement without damage counts only for a decided transaction, in memory or, after a crash, on
-    ///   disk.
-    /// - The answer of the only participant counts only while it is awaited, and no crash survives that wait.
-    /// - A participant accepts an outcome only while it is in doubt, so never after an outcome is on its disk. From
-    ///   then on, a decision that needs no acknowledgement has no effect, nor has a prepare if the participant has
-    ///   committed.
-    /// - A transaction that was never begun is recognised by its number, which is on disk before it is sent.
+    /// - A coordinator counts votes only while it collects them. It never resumes that after a crash: it
+    ///   recovers the decided transactions, and aborts the others.
+    /// - An acknowledgement that reports no heuristic damage matters only while the coordinator has the
+    ///   transaction in memory, or would recover it from disk.
+    /// - In a one-phase transaction, the participant's `Answer` matters only while the coordinator waits for
+    ///   it. The coordinator does not resume that wait after a crash.
+    /// - A participant accepts an outcome only while it is in doubt. Once the outcome is on its disk, it
+    ///   ignores an `Answer`, and a `Decision` that needs no acknowledgement. If it has committed, it also
+    ///   ignores a `Prepare`.
+    /// - A transaction that the coordinator does not know cannot begin later, because each number is reserved
+    ///   on disk before it is sent, and so is never reused.
     fn is_without_effect(&self, receiver: &Frozen<Self>, _from: NodeId, message: &Message) -> bool {
         if self.late_messages {
             return false;
@@ -305,8 +311,9 @@ impl ReductionClaims<Self> for CommitSpec {
         }
     }
 
-    /// Only one property depends on the messages in flight: no answer contradicts the outcome. More messages can only
-    /// violate it, never satisfy it.
+    /// One property does look at the messages in flight: no answer may contradict the outcome. Delaying the
+    /// loss of a message is still sound, because an extra message can only violate that property, and never
+    /// hide a violation.
     fn faults_are_invisible(&self) -> bool {
         true
     }
@@ -315,7 +322,7 @@ impl ReductionClaims<Self> for CommitSpec {
         true
     }
 
-    /// No node sends an immediate message.
+    /// No node uses `send_immediate`, so every message waits until the records before it are durable.
     fn sends_before_persist(&self) -> bool {
         false
     }
@@ -326,7 +333,8 @@ pub(super) fn last_coordinator_entry(disk: &ImageOf<CommitSpec>, tx: TxId) -> Op
     disk.log(JOURNAL).filter_map(|(_, entry)| entry.left()).rfind(|entry| entry.tx() == tx)
 }
 
-/// The last entry of a transaction on a participant's disk, from its vote on.
+/// The last entry of a transaction on a participant's disk. `None` if that entry is `Preparing`, which is
+/// written before the vote.
 pub(super) fn last_participant_entry(
     disk: &ImageOf<CommitSpec>,
     tx: TxId,

@@ -16,10 +16,10 @@ use quorate_check::simulate::{Rng, Simulated, to_usize};
 use quorate_check::spec::{RequestOf, TimerOf};
 use quorate_check::world::World;
 
-/// The most transactions while faults are injected. Histories hold them all, so this bounds the time that an event
-/// takes.
+/// The maximum number of requests while faults are injected. The history keeps every transaction, so this
+/// bounds the time that each event takes.
 const REQUESTS: u64 = 400;
-/// The most time to recover after faults, in longest election timeouts.
+/// The time limit for recovery after the faults, as a multiple of the longest election timeout.
 const HEALING_TIMEOUTS: u32 = 200;
 
 impl CommitOnRaftSpec {
@@ -30,7 +30,7 @@ impl CommitOnRaftSpec {
 }
 
 impl CommitOnRaftSpec {
-    /// The protocol with parameters drawn for one run, such as the number of nodes, optional features and small limits.
+    /// Picks a random configuration for one run: the number of nodes, optional features and small limits.
     pub fn sampled(dice: &mut Rng) -> Self {
         let mut of = |all: &[u64]| dice.pick(all).copied().unwrap_or(1);
         let replicas = of(&[3, 3, 3, 5, 1]);
@@ -182,7 +182,8 @@ impl Simulated for CommitOnRaftSpec {
     }
 }
 
-/// The next vote or completion of a participant's application, if one is open.
+/// Lets `pick` choose a transaction that waits for a participant's application, and returns that
+/// application's `Vote` or `Done` request.
 fn next_answer(
     world: &World<CommitOnRaftSpec>,
     pick: impl FnOnce(

@@ -1,4 +1,4 @@
-//! Replicas of a coordinator, and participants, in a world.
+//! The model of two-phase commit on Raft: the coordinator's replicas, the participants, and their bounds.
 
 use std::sync::Arc;
 
@@ -24,12 +24,13 @@ use quorate_check::world::{Action, ActionOf, World};
 
 /// The cluster under check, and its Raft group.
 const CLUSTER: ClusterId = ClusterId(1);
-/// The cluster whose participants prepare in order. [`CommitOnRaftSpec`] is released with public fields only, so a field for this
-/// would break its literals.
+/// A cluster id that serves as a flag: with this id, the participants prepare one after the other. We cannot
+/// add a field for that to [`CommitOnRaftSpec`], because it would break the struct literals of users.
 const ORDERED_CLUSTER: ClusterId = ClusterId(u64::MAX);
-/// The id of the coordinator on the group.
+/// The id of the replicated coordinator as a whole. No node has this id.
 const COORDINATOR: NodeId = NodeId(99);
-/// The `max_term` that marks a simulation whose first replica cannot recover its coordinator. No run reaches this term.
+/// A value of `max_term` that serves as a flag: the first replica gets an invalid configuration, so it cannot
+/// recover its coordinator. Only simulations use it, and no run reaches this term.
 pub(super) const MISCONFIGURED: u64 = u64::MAX - 1;
 
 /// The replicas, the participants, and the bounds of the world.
@@ -43,21 +44,23 @@ pub struct CommitOnRaftSpec {
     pub replicas: Vec<NodeId>,
     /// The participants.
     pub participants: Vec<NodeId>,
-    /// The presumption of the transactions.
+    /// The mode of the transactions, which says what outcome is presumed if the coordinator has no record.
     pub mode: Mode,
     /// The highest term.
     pub max_term: u64,
-    /// The most entries in a log. Each read of the leader counts as one.
+    /// The maximum number of entries in a log. A round of heartbeats that confirms the leadership counts as
+    /// one entry.
     pub max_entries: u64,
     /// Whether the world begins with a leader that has received a request for a transaction.
     pub starts_with_leader: bool,
     /// The number of transactions that are requested.
     pub transactions: u8,
-    /// Whether messages of the first replica never reach the last, which votes and follows but never campaigns, and
-    /// which participants do not know. So another replica can become leader while the first continues to lead and does
-    /// not know that it is deposed.
+    /// Whether the link from the first replica to the last is cut. The last replica is then a *witness*: it
+    /// votes and follows, but never campaigns, and participants do not send to it. With its vote, another
+    /// replica can become leader while the first still believes that it leads.
     pub partitioned: bool,
-    /// The growth of the log between two snapshots. Only simulations save any: symmetry cannot rename the nodes in them.
+    /// How many bytes the log grows between two snapshots. Only simulations save snapshots, because the
+    /// search's symmetry reduction cannot rename the node ids inside one.
     pub compact_after_bytes: u64,
     /// Whether an operator demotes and promotes replicas. Only in simulations.
     #[serde(default)]
@@ -65,7 +68,7 @@ pub struct CommitOnRaftSpec {
 }
 
 impl CommitOnRaftSpec {
-    /// A world of so many replicas and participants, with a highest term and a longest log.
+    /// A world with these numbers of replicas and participants, and these bounds on the term and the log.
     #[must_use]
     pub fn new(replicas: u64, participants: u64, (max_term, max_entries): (u64, u64), mode: Mode) -> Self {
         let names: Vec<NodeId> = (0..replicas).map(NodeId).collect();
@@ -200,7 +203,9 @@ impl Spec for CommitOnRaftSpec {
     fn properties(&self) -> Vec<Property<Self>> {
         let mut all = properties::all();
         all.extend(refinement::property(self));
-        // A burst with several participants has a log for aborts only: room for a commit multiplies its states by ten or more.
+        // In a world that tests a burst of requests with several participants, `max_entries` is only large
+        // enough for aborts, so we cannot require a commit. Allowing one would multiply the states by ten or
+        // more.
         if self.raft.max_uncommitted_bytes == properties::BURST_BYTES && self.participants.len() > 1 {
             all.retain(|property| property.name != properties::COMMITS);
         }
@@ -217,13 +222,15 @@ impl Spec for CommitOnRaftSpec {
 }
 
 impl Environment<Self> for CommitOnRaftSpec {
-    /// Begins with replicas that have registered with each other.
+    /// The replicas start on disks on which they have already recorded each other's stores, so the search
+    /// skips that registration.
     fn initial_states(&self) -> Vec<InitialState<Self>> {
         let disk = |node: &NodeId| {
             let (member, mut disk) =
                 (raft::Member { me: *node, config: Arc::clone(&self.raft) }, Image::default());
             for record in member.registered_records::<raft::Entry<_>>() {
-                // An invalid record leaves a disk that the first check of the world refuses.
+                // We can ignore an error, because the first check of the world would reject the resulting
+                // disk.
                 let _ = disk.apply(record);
             }
             let cell = |cell: &Cell| Some(Either::Left(cell.clone()));
@@ -232,8 +239,9 @@ impl Environment<Self> for CommitOnRaftSpec {
         vec![InitialState { disks: self.replicas.iter().map(disk).collect(), ..InitialState::default() }]
     }
 
-    /// The first replica campaigns and receives a request for a transaction. Until then, nothing is lost or late. In a
-    /// partition, the prologue ends once the coordinator's first message to the participant is in flight.
+    /// Runs a fixed sequence of actions before the search starts: the first replica is elected, and receives
+    /// a request for a transaction. If `partitioned` is set, the sequence continues until the coordinator's
+    /// first message to a participant is in flight.
     fn prologue(&self, world: &World<Self>, offered: &[ActionOf<Self>]) -> Option<ActionOf<Self>> {
         let said = || world.network().iter().any(|envelope| matches!(envelope.message, Message::Inner(_)));
         if !self.starts_with_leader || world.history().requested > 0 && (!self.partitioned || said()) {
@@ -279,7 +287,9 @@ impl Environment<Self> for CommitOnRaftSpec {
         if raft.term().0 > self.max_term {
             return Some("terms");
         }
-        // A step without records takes a round of heartbeats instead of an entry, or waits for the next round.
+        // A step of the coordinator that writes no records adds no entry. It needs a round of heartbeats
+        // instead, or waits for the next round. So we also count rounds and pending steps, or they could grow
+        // without bound.
         let waiting = raft.applying().0 + replica.pending_steps() as u64;
         (waiting.max(raft.last().index.0 + raft.rounds()) > self.max_entries).then_some("entries")
     }
@@ -291,9 +301,11 @@ impl Environment<Self> for CommitOnRaftSpec {
 }
 
 impl ReductionClaims<Self> for CommitOnRaftSpec {
-    /// Replicas are interchangeable, and so are participants. The first leader is recognised by its state.
+    /// Replicas are interchangeable, and so are participants. That includes the first leader, which differs
+    /// from the others only in its state.
     fn is_symmetric(&self) -> bool {
-        // The order of ids breaks a tie between pre-candidates.
+        // Ids matter if the participants prepare in order, and with pre-vote, where they break a tie between
+        // pre-candidates.
         !self.is_in_order() && !self.raft.pre_vote
     }
 
@@ -324,7 +336,8 @@ impl ReductionClaims<Self> for CommitOnRaftSpec {
         true
     }
 
-    /// As for Raft alone. Besides, messages for the coordinator have no effect at a replica that never leads.
+    /// Stale Raft replies have no effect, as in the model of Raft. Neither has a message for the coordinator
+    /// that is sent to the witness, which never leads.
     fn is_without_effect(&self, receiver: &Frozen<Self>, _from: NodeId, message: &Message) -> bool {
         let Either::Left(replica) = &receiver.machine else { return false };
         let replica = replica.node();

@@ -19,11 +19,11 @@ pub struct History {
 pub struct TransactionHistory {
     /// Its resource managers, ascending. Empty if the request to begin it was not observed.
     pub managers: SmallVec<[NodeId; 4]>,
-    /// The vote that each resource manager has sent, ascending.
+    /// The vote that each resource manager has sent, sorted by resource manager.
     pub votes: SmallVec<[(NodeId, Vote); 4]>,
     /// The first outcome that an application was notified of.
     pub outcome: Option<Outcome>,
-    /// The highest ballot in which each acceptor has replied, ascending.
+    /// The highest ballot in which each acceptor has replied, sorted by acceptor.
     pub promised: SmallVec<[(NodeId, Ballot); 4]>,
     /// The votes that acceptors have reported as accepted: ballot, resource manager, vote, acceptor. Sorted.
     pub accepted: SmallVec<[(Ballot, NodeId, Vote, NodeId); 8]>,
@@ -64,7 +64,8 @@ impl TransactionHistory {
         *self.outcome.get_or_insert(outcome) == outcome
     }
 
-    /// Records that an acceptor takes part in `ballot`. Returns whether it has promised no higher one.
+    /// Records that an acceptor has replied in `ballot`. Returns false if that breaks an earlier promise of a
+    /// higher ballot.
     pub(super) fn record_promise(&mut self, acceptor: NodeId, ballot: Ballot) -> bool {
         match self.promised.binary_search_by_key(&acceptor, |(node, _)| *node) {
             Ok(at) => {
@@ -88,12 +89,13 @@ impl TransactionHistory {
         }
     }
 
-    /// The votes chosen in the instance of a resource manager, in any ballot.
+    /// The votes that were chosen for `manager`, in any ballot. Each resource manager has its own Paxos
+    /// instance, which decides its vote.
     pub(super) fn chosen_votes(&self, manager: NodeId, acceptors: usize) -> impl Iterator<Item = Vote> + '_ {
         self.choices(manager, acceptors).map(|(_, vote)| vote)
     }
 
-    /// The same, in ballots below this one.
+    /// The votes that were chosen for `manager` in ballots below `ballot`.
     pub(super) fn chosen_below(
         &self,
         ballot: Ballot,

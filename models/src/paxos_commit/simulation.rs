@@ -1,5 +1,5 @@
-//! Deterministic simulation of Paxos Commit: long runs by a seed, with injected faults, after which the cluster must
-//! recover.
+//! Deterministic simulation of Paxos Commit: long random runs with injected faults, after which the cluster
+//! must recover.
 
 use std::time::Duration;
 
@@ -17,14 +17,14 @@ use quorate_check::world::World;
 
 /// The most requests while faults are injected: more than there are events, so that the requests never run out.
 const REQUESTS: u64 = 100_000;
-/// The time limit for recovery, in sums of all timeouts. Acceptors ask a few leaders in turn to finish a stalled
-/// transaction, and each may be preempted a few times.
+/// The time limit for recovery, as a multiple of the sum of all timeouts. Acceptors ask a few leaders in turn
+/// to finish a stalled transaction, and each leader may be preempted a few times.
 const HEALING_PERIODS: u32 = 60;
 
 type Request = RequestOf<PaxosCommitSpec>;
 
 impl PaxosCommitSpec {
-    /// The protocol with parameters drawn for one run, such as the number of nodes, optional features and small limits.
+    /// Picks a random configuration for one run: the number of nodes, optional features and small limits.
     pub fn sampled(dice: &mut Rng) -> Self {
         let mut of = |all: &[u64]| dice.pick(all).copied().unwrap_or(1);
         let (leaders, acceptors, managers) = (of(&[2, 2, 3, 1]), of(&[3, 3, 3, 5, 1]), of(&[1, 2, 2, 3, 4]));
@@ -133,7 +133,8 @@ impl Simulated for PaxosCommitSpec {
         }
     }
 
-    /// Applications answer. If no transaction was ever begun, one is.
+    /// After the faults, applications make their pending requests. If the run has had no transaction, we
+    /// begin one.
     fn probe(&self, world: &World<Self>, serial: u64) -> Option<(NodeId, Request)> {
         if let Some((id, tx, is_asked)) = pending_answers(world).first().copied() {
             return Some((id, answer(tx, is_asked, Vote::Yes)));

@@ -34,7 +34,7 @@ pub struct PaxosCommitSpec {
     pub config: Arc<Config>,
     /// The votes that applications may give.
     pub votes: Vec<Vote>,
-    /// How many transactions each leader begins, by rank.
+    /// How many transactions each leader begins, indexed by its rank (its position in `config.leaders`).
     pub transactions_per_leader: Vec<u64>,
     /// How many ballots each leader may begin beyond ballot 0, by rank; `None` for any number.
     pub ballots: Option<Vec<u64>>,
@@ -50,17 +50,18 @@ pub struct PaxosCommitSpec {
     pub forgets: bool,
     /// Whether applications carry out outcomes.
     pub carries_out: bool,
-    /// Whether messages without effect stay in flight: reports that no leader waits for any more, and votes below a
-    /// promised ballot. Otherwise they are removed, which hides a bug in a node that counts them.
+    /// Whether messages that a correct receiver ignores stay in flight: replies of acceptors that no leader
+    /// waits for any more, and votes below a promised ballot. Otherwise the search removes them, which would
+    /// hide a bug that makes a node count them.
     pub keeps_late_reports: bool,
     /// An acceptor that has failed for good: it receives nothing.
     pub down: Option<NodeId>,
 }
 
 impl PaxosCommitSpec {
-    /// A cluster with these numbers of nodes. Ids ascend from the leaders, by rank, over the acceptors to the resource
-    /// managers. The first leader begins one transaction, applications vote yes or no, and there are no resends and no
-    /// ballots beyond ballot 0.
+    /// A cluster with these numbers of nodes. The leaders get the lowest ids, followed by the acceptors and
+    /// then the resource managers. The first leader begins one transaction, applications vote yes or no, and
+    /// there are no resends and no ballots beyond ballot 0.
     #[must_use]
     pub fn new(leaders: u64, acceptors: u64, managers: u64) -> Self {
         let names = |from: u64, many: u64| (from..from + many).map(NodeId);
@@ -194,7 +195,8 @@ impl Spec for PaxosCommitSpec {
         properties::all(self)
     }
 
-    /// Pending records of the first start would multiply the states by five.
+    /// The world begins once the records of each node's first start are durable. Exploring the states in
+    /// which they are still pending would multiply the states by five.
     fn waivers(&self) -> &[Waiver] {
         waivers::STARTED
     }
@@ -264,9 +266,10 @@ impl Environment<Self> for PaxosCommitSpec {
 }
 
 impl ReductionClaims<Self> for PaxosCommitSpec {
-    /// Messages that a correct receiver ignores, now and after any crash: those of old ballots, and those about a
-    /// transaction that is decided or finished on the receiver's disk. Any message resets an acceptor's idle flag, so
-    /// nothing is removed there if acceptors send inquiries.
+    /// A correct receiver ignores these messages, now and after any crash: messages of old ballots, and
+    /// messages about a transaction that is decided or finished on its disk. If `lingers` is set, we keep all
+    /// messages to working acceptors, because any message resets the idle flag that decides when an acceptor
+    /// asks a leader to finish the transaction.
     fn is_without_effect(&self, receiver: &Frozen<Self>, _from: NodeId, message: &MessageOf<Self>) -> bool {
         let tx = message.tx();
         match &receiver.machine {
@@ -296,8 +299,8 @@ impl ReductionClaims<Self> for PaxosCommitSpec {
         false
     }
 
-    /// Leaders have ranks. Acceptors are interchangeable if votes first go to all of them, and so are resource
-    /// managers.
+    /// Resource managers are interchangeable, and so are acceptors, unless one is down or votes first go to
+    /// only some of them. Leaders never are, because each has its own rank, so `kind` tells them apart.
     fn is_symmetric(&self) -> bool {
         self.config.initial_acceptors == self.config.acceptors.len() && self.down.is_none()
     }
@@ -322,7 +325,7 @@ impl ReductionClaims<Self> for PaxosCommitSpec {
                 let live = acceptor.transactions().map(|tx| (tx, acceptor.phase(tx).map(promised)));
                 fingerprint(&(live.collect::<Vec<_>>(), acceptor.journal_len()))
             }
-            // Each leader has its own rank.
+            // `kind` already distinguishes the leaders by rank.
             Either::Right(_) => 0,
         }
     }
@@ -410,7 +413,8 @@ impl Rendering<Self> for PaxosCommitSpec {
     }
 }
 
-/// The promised ballot, which does not contain names of resource managers.
+/// The promised ballot alone. `signature` must not depend on node ids, so it cannot use the rest of the
+/// phase, which names the resource managers.
 fn promised(phase: acceptor::Phase) -> Option<Ballot> {
     match phase {
         acceptor::Phase::Live { promised, .. } => Some(promised),
@@ -479,7 +483,8 @@ fn is_without_effect_at_acceptor(node: &Frozen<PaxosCommitSpec>, tx: TxId, messa
     }
 }
 
-/// A leader never returns to a ballot that it has left: its numbers are reserved before they are sent.
+/// Whether `message` is a reply for a ballot or phase that the leader has left. The leader never returns to
+/// it, even after a crash, because it reserves each ballot number on disk before sending it.
 fn is_without_effect_at_leader(leader: &Leader<u8>, tx: TxId, message: &Message<u8>) -> bool {
     use leader::Phase;
     let phase = leader.phase(tx);

@@ -106,8 +106,9 @@ pub(super) fn truthful_resolutions(
     let (has, without) = (past.has_effect.contains(step), past.without_effect().contains(step));
     let pivot = plan.pivot() == Some(step);
     let back = standing.cause.is_some();
-    // At the orchestrator's own node, the operator may settle the step by hand, for good. Elsewhere the service reports
-    // the result.
+    // If the step runs on the orchestrator's own node, the operator may do or undo it by hand, which makes
+    // the resolution true. For a step of another node, the operator may only repeat what its service has
+    // reported.
     let happened = if back { local || without } else { !without && (local || has) };
     let never = !back && pivot && !has && (local || without);
     [(true, Resolution::Retry), (happened, Resolution::Succeeded), (never, Resolution::WithoutEffect)]
@@ -223,7 +224,8 @@ pub(super) fn requests(
         Either::Left(machine) => {
             let mut of = Vec::new();
             orchestrator_requests(spec, world, machine, &mut of);
-            // Do not repeat a request while its refusal waits for the disk.
+            // A refusal is delivered only once the node's pending records are durable. Do not repeat the
+            // request meanwhile, or the pending refusals would pile up without bound.
             let refused = |id| {
                 node.ledger.pending().any(|held| match held {
                     PendingEffect::Output(Output::Notify(Notice::Left(saga::Notice::Refused {

@@ -31,7 +31,8 @@ pub struct SagaHistory {
     pub undone: StepSet,
     /// Whether the start of the compensation is durable.
     pub is_compensating: bool,
-    /// The durable number of failed attempts of each step, in the current direction.
+    /// The durable number of failed attempts of each step. The counts restart at 0 when the compensation
+    /// begins.
     pub failed_attempts: SmallVec<[u16; 4]>,
     /// Whether it is durable that the saga was forgotten.
     pub forgotten: bool,
@@ -43,20 +44,22 @@ pub struct SagaHistory {
     pub effect_undone: StepSet,
     /// The steps that the application of a service was asked to do, and has not reported as without effect since.
     pub may_have_effect: StepSet,
-    /// The steps that the application of a service has reported as without effect, for good. It never does them
-    /// afterwards, even if asked again.
+    /// The steps that a service's application has declared to have no effect, now or later. It never does
+    /// such a step afterwards, even if it is asked again.
     pub confirmed_without_effect: StepSet,
     /// The steps that the application of a service was asked to undo.
     pub undo_requested: StepSet,
     /// The steps for which an undo was ever called.
     pub undo_called: StepSet,
-    /// The steps for which the orchestrator's own node was called in its current run: to do, probe and undo.
+    /// The steps that the application on the orchestrator's own node was called for since that node last
+    /// started. There is one set each for `Do`, `Probe` and `Undo`.
     pub called: [StepSet; 3],
-    /// The stuck steps of which an operator was notified, in the current direction.
+    /// The stuck steps of which an operator was notified. The set is cleared when the compensation begins.
     pub stuck: StepSet,
     /// Whether a cancellation was accepted.
     pub cancelled: bool,
-    /// Whether the reported end was completion. `None` before an end was reported.
+    /// `Some(true)` if the saga was reported as completed, and `Some(false)` if as compensated. `None` before
+    /// either.
     pub completed: Option<bool>,
 }
 
@@ -85,14 +88,15 @@ impl SagaHistory {
         }
     }
 
-    /// The steps that were ever due: all of their dependencies were done.
+    /// The steps that have ever been ready to run, because all their dependencies were done.
     #[must_use]
     pub fn due(&self, plan: &Definition) -> StepSet {
         let due = plan.all_steps().iter().filter(|step| self.done.is_superset(plan.dependencies(*step)));
         due.collect()
     }
 
-    /// Whether the pivot was ever due and was not refused.
+    /// Whether the pivot (the step after which the saga can no longer be compensated) may have taken effect:
+    /// it was ready to run, and was not refused.
     #[must_use]
     pub fn may_have_passed_pivot(&self, plan: &Definition) -> bool {
         plan.pivot().is_some_and(|pivot| self.due(plan).contains(pivot) && !self.refused.contains(pivot))
@@ -163,7 +167,8 @@ impl SagaHistory {
         self.has_effect.insert(step);
     }
 
-    /// The service refuses to do `step`, for good.
+    /// Records that the service has refused `step` for good. If an undo was already called, the refusal may
+    /// only mean that the step has been undone, so we cannot conclude that it never had an effect.
     pub(super) fn on_refused(&mut self, step: StepId) {
         let of = StepSet::of(step);
         if self.undo_called.contains(step) {
@@ -180,7 +185,7 @@ impl SagaHistory {
         }
     }
 
-    /// A service of the orchestrator's own node is called.
+    /// Records a call to the application on the orchestrator's own node.
     pub(super) fn on_called(&mut self, action: Action, step: StepId) {
         let place = match action {
             Action::Do => 0,

@@ -24,13 +24,14 @@ const FIRST_PROBE: u64 = 1 << 16;
 const REQUESTS_MAX: u64 = 4000;
 
 impl SagaSpec {
-    /// The protocol with parameters drawn for one run, such as the number of nodes, optional features and small limits.
+    /// Picks a random configuration for one run: the number of nodes, optional features and small limits.
     pub fn sampled(dice: &mut Rng) -> Self {
         let services = dice.between(1, 3);
         let plans = (0..dice.between(1, 3)).map(|_| Plan::random(dice, 1..=services)).collect();
         let max_sagas = dice.pick(&[1_usize, 3, 8, 1024]).copied().unwrap_or(1);
         let slack = dice.pick(&[2_u64, 4, 64]).copied().unwrap_or(2);
-        // One long saga retains the keys of all later sagas, so the limit must be high.
+        // While one saga is still running, services keep the idempotency keys of all later sagas. So the
+        // limit on keys must be high.
         let max_keys = dice.pick(&[512_usize, 1 << 16]).copied().unwrap_or(512);
         Self::simulated(plans, (max_sagas, max_sagas as u64 * slack), max_keys)
     }
@@ -50,7 +51,8 @@ impl Simulated for SagaSpec {
         TIMEOUT
     }
 
-    /// The orchestrator, once for each saga that it runs.
+    /// Targets the orchestrator. The id of its first running saga stands in for a term, so each such saga
+    /// counts as a new target.
     fn fault_target(&self, world: &World<Self>) -> Option<(NodeId, u64)> {
         let machine = world.machines().next()?.left()?;
         let running = machine.sagas().find(|(saga, _)| machine.end(*saga).is_none());
@@ -177,8 +179,8 @@ fn healthy_service_request(world: &World<SagaSpec>, service: &Service<Input>) ->
     })
 }
 
-/// Whether the application of a service is asked again to do a key that it has finally refused, because a crash of the
-/// service lost that report. It then refuses again.
+/// Whether a service asks its application again to do a step that the application has refused for good. That
+/// happens if a crash of the service lost the refusal, and the application must then repeat it.
 fn must_refuse_again(world: &World<SagaSpec>, service: &Service<Input>, key: saga::IdempotencyKey) -> bool {
     let sworn =
         world.history().saga(key.saga).is_some_and(|past| past.confirmed_without_effect.contains(key.step));
@@ -240,7 +242,8 @@ impl SagaSpec {
     ) -> Option<Request<Input>> {
         let ended = machine.sagas().map(|(saga, _)| saga).filter(|saga| machine.end(*saga).is_some());
         let ended: Vec<SagaId> = ended.collect();
-        // Forgetting a saga also rules out all lower ids. That does no harm: each id is used only once.
+        // Once a saga is forgotten, no saga with a lower id can begin. That does no harm here, because each
+        // id is used only once.
         let saga = dice.pick(&ended).copied()?;
         Some(Request::Forget { id: request_id(serial, saga, RequestKind::Forget), saga })
     }

@@ -24,9 +24,10 @@ const CLUSTER: ClusterId = ClusterId(1);
 pub struct SagaSpec {
     /// The sagas as plain data.
     pub plans: Vec<Plan>,
-    /// Their definitions. Sagas use them in turn.
+    /// The definition of each plan. Sagas use them round-robin.
     pub definitions: Vec<Definition>,
-    /// The configuration of the orchestrator in each epoch. The last one also applies to all later epochs.
+    /// The configuration of the orchestrator in each epoch (each restart begins a new one). The last
+    /// configuration also applies to all later epochs.
     pub configs_by_epoch: Vec<Arc<Config>>,
     /// The configuration of each service.
     pub service_configs: Vec<Arc<service::Config>>,
@@ -53,7 +54,7 @@ pub enum Expect {
     DefinitionRestored,
     /// A service answers a call of a later epoch.
     LaterEpoch,
-    /// A step is undone before it is done.
+    /// A service reports a step as undone that it has not reported as done.
     Tombstone,
     /// A saga is forgotten.
     Forgotten,
@@ -126,7 +127,7 @@ impl SagaSpec {
         usize::try_from(turn).ok().and_then(|at| self.definitions.get(at))
     }
 
-    /// The configuration of the run that follows this epoch.
+    /// The configuration for an orchestrator that starts with `epoch` on its disk.
     fn config_after(&self, epoch: u64) -> Option<Arc<Config>> {
         let at =
             usize::try_from(epoch).unwrap_or(usize::MAX).min(self.configs_by_epoch.len().saturating_sub(1));
@@ -217,7 +218,8 @@ impl ReductionClaims<Self> for SagaSpec {
         true
     }
 
-    /// Only if no log is ever compacted: see `canonicalize.rs`.
+    /// Rewrites the node's log to a canonical form (see `canonicalize.rs`). That changes the log's length, so
+    /// we skip it if `max_log_entries` is low enough for the world to reach a compaction.
     fn canonicalize(
         &self,
         id: NodeId,

@@ -22,11 +22,11 @@ pub struct Transaction {
     pub number: u64,
     /// The decision that its coordinator has sent.
     pub decided: Option<Outcome>,
-    /// The part of each service.
+    /// The branch of each service. Node 0 is the coordinator, so node 1 has index 0.
     pub branches: Vec<Branch>,
 }
 
-/// The part of one service, as its application knows it.
+/// One service's part of a transaction, as the service's application knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Branch {
     /// The state of the reservation.
@@ -39,9 +39,11 @@ pub struct Branch {
     pub reserved: bool,
     /// Whether the service has reported that it is finished: carried out, or not reserved.
     pub finished: bool,
-    /// Whether it may differ from the decision: it expired, an operator gave up, or the service was abandoned.
+    /// Whether the branch is allowed to end differently from the coordinator's decision, because the
+    /// reservation expired, an operator gave up, or the service was abandoned.
     pub exempt: bool,
-    /// Whether the application was notified of damage that is not resolved.
+    /// Whether the application was notified of heuristic damage (the branch contradicts the decision), and
+    /// has not confirmed that with `Done` yet.
     pub damaged: bool,
     /// Whether the application has asked, since its last restart, about a reservation that it may have made.
     pub has_inquired: bool,
@@ -53,7 +55,8 @@ pub enum Reservation {
     /// It was never made.
     #[default]
     NeverMade,
-    /// It may have been made: the application was asked, or had answered, when the node crashed.
+    /// It may have been made: the node crashed while the application was reserving, or before the service had
+    /// stored the application's answer.
     Unknown,
     /// It is held.
     Reserved,
@@ -152,8 +155,8 @@ impl History {
                 branch.reservation = Reservation::Reserved;
             }
             Request::NotReserved { .. } => {
-                // The reservation is released. Until the service has reported that, it may ask again, as if for the
-                // first time.
+                // The application holds no reservation. If the service crashes before it has stored that
+                // answer, it may send `Try` again, so we return to the initial state.
                 branch.asked = false;
                 branch.reservation = Reservation::NeverMade;
             }
@@ -169,7 +172,8 @@ impl History {
         }
     }
 
-    /// A service crashed and recovered; `knows` is its recovered state of a transaction.
+    /// Updates a service's branches after a crash. `knows` returns the phase in which the service has
+    /// recovered a transaction.
     pub(super) fn on_crash(&mut self, service: NodeId, knows: impl Fn(TxId) -> Option<Phase>) {
         let Some(at) = service_index(service) else { return };
         for transaction in &mut self.transactions {
@@ -189,7 +193,7 @@ impl History {
 }
 
 impl Branch {
-    /// Asked once between restarts, and never after the transaction is finished.
+    /// Handles a `Try` notice. Checks that it is not a duplicate, and that the branch has not finished.
     fn on_try(&mut self) -> Result<(), &'static str> {
         if self.finished || matches!(self.reservation, Reservation::Confirmed | Reservation::Released) {
             return Err(NEVER_RESERVED_AGAIN);
@@ -218,7 +222,8 @@ impl Branch {
             (Outcome::Abort, Reservation::Confirmed) => return Err(AGREES),
             (Outcome::Abort, _) => {}
         }
-        // Without a decision, a service cancels only what it has not reported as reserved, or an expired reservation.
+        // An instruction must match the coordinator's decision, unless the branch is exempt. But a service
+        // may cancel on its own as long as it has not reported the branch as reserved.
         self.exempt |= lapsed;
         if !self.exempt && decided != Some(outcome) && (self.reserved || outcome == Outcome::Commit) {
             return Err(AGREES);
@@ -228,7 +233,8 @@ impl Branch {
         Ok(())
     }
 
-    /// The instruction was carried out, automatically or by hand. Damage is resolved, too.
+    /// Handles a `Done` request: the application or an operator has carried out the instruction. `Done` also
+    /// confirms a report of heuristic damage.
     fn done(&mut self) {
         self.damaged = false;
         let (Instruction::Pending(outcome) | Instruction::Failed(outcome)) = self.instruction else { return };

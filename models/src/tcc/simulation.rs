@@ -1,4 +1,5 @@
-//! Deterministic simulation of TCC: long runs by a seed, with injected faults, after which the cluster must recover.
+//! Deterministic simulation of TCC: long random runs with injected faults, after which the cluster must
+//! recover.
 
 use std::time::Duration;
 
@@ -21,13 +22,13 @@ const REQUESTS: u64 = 4_000;
 /// The most transactions while faults are injected. Properties look at all of them, so this limits the time of each
 /// event.
 const TRANSACTIONS: usize = 40;
-/// The time limit for recovery, in sums of all timeouts. Applications are asked one after the other, and failures are
-/// retried before they are stuck.
+/// The time limit for recovery, as a multiple of the sum of all timeouts. It is generous because applications
+/// answer one at a time, and a failed instruction is retried before it counts as stuck.
 const HEALING_PERIODS: u32 = 80;
 const COORDINATOR: NodeId = NodeId(0);
 
 impl TccSpec {
-    /// The protocol with parameters drawn for one run, such as the number of nodes, optional features and small limits.
+    /// Picks a random configuration for one run: the number of nodes, optional features and small limits.
     pub fn sampled(dice: &mut Rng) -> Self {
         let mut of = |all: &[u64]| dice.pick(all).copied().unwrap_or(1);
         let services = of(&[1, 2, 2, 3, 3, 5]);
@@ -149,7 +150,8 @@ impl Simulated for TccSpec {
         }
     }
 
-    /// Applications answer in favour. Then one more transaction is begun.
+    /// After the faults, applications answer with success. Once all nodes are idle, we begin a new
+    /// transaction, unless the last one was confirmed.
     fn probe(&self, world: &World<Self>, serial: u64) -> Option<(NodeId, RequestOfSite)> {
         let mut owed = self.possible_requests(world);
         owed.retain(|(_, request)| is_in_favour(request));
@@ -183,8 +185,9 @@ impl TccSpec {
         world.ids().flat_map(of).collect()
     }
 
-    /// The same for one node. Also contains what an operator does after the coordinator has abandoned the service,
-    /// which will never receive the decision then.
+    /// The requests that `node` may receive. If the coordinator has abandoned a service, that service never
+    /// receives the decision. So this includes the `Release` and `Forget` requests with which an operator
+    /// cleans up there.
     fn possible_requests_of(&self, world: &World<Self>, node: NodeId) -> Vec<RequestOfSite> {
         let mut wanted = Vec::new();
         self.requests(world, node, &mut wanted);
@@ -209,7 +212,8 @@ impl TccSpec {
                 _ => {}
             }
         }
-        // Heuristic outcomes are limited in number: forget some only to make room.
+        // A service keeps only a limited number of heuristic outcomes. Forget finished ones only if a
+        // `Release` is waiting, which may need the capacity.
         let makes_room = forgets.into_iter().filter(|_| !releases.is_empty());
         wanted.extend(makes_room.chain(releases.iter().copied()).map(Either::Right));
         wanted

@@ -128,7 +128,8 @@ impl TccSpec {
             _ => {}
         }
         let over = matches!(machine.phase(tx), None | Some(Phase::Finished(_) | Phase::Forgotten));
-        // No reservation outlives its transaction, but an application may still ask.
+        // A finished transaction leaves no reservation behind, but an application may still query its
+        // outcome. So with `operates`, we also let it ask about a reservation that it has released.
         let asks = branch.reservation == Reservation::Unknown
             || (self.operates && branch.reservation == Reservation::Released);
         if asks && over && !branch.has_inquired {
@@ -201,7 +202,9 @@ impl ReductionClaims<Self> for TccSpec {
         true
     }
 
-    /// Replies about a transaction that has ended, durably, at its coordinator.
+    /// The coordinator ignores a reply about a transaction that it has finished, unless the reply reports a
+    /// heuristic outcome. We also require that it has no pending records, because a crash could otherwise
+    /// bring the transaction back.
     fn is_without_effect(&self, receiver: &Frozen<Self>, _from: NodeId, message: &Message<Work>) -> bool {
         let Either::Left(coordinator) = &receiver.machine else { return false };
         let says_nothing = match message {

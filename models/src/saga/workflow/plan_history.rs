@@ -33,7 +33,8 @@ impl PlanHistory {
     }
 }
 
-/// One request can finish a step, start the compensation, and undo that step. Only the records show the state in between.
+/// The steps that were done when the compensation started. We replay the event's records to find them,
+/// because one request can finish a step, start the compensation, and undo that step.
 fn done_before_compensation(seen: &Observation<'_, PlanSpec>) -> StepSet {
     let mut done = seen.before.sagas().next().map_or(StepSet::EMPTY, |saga| saga.progress.done);
     let records = seen.durable.iter().chain(seen.node_after.pending_records());

@@ -53,7 +53,8 @@ impl Spec for PlanSpec {
     }
 
     fn requests(&self, world: &World<Self>, _: NodeId, requests: &mut Vec<Request>) {
-        // Requests that overtake the disk multiply the states, whatever the plan. The engine's own worlds explore them.
+        // Make no request while the node waits for an fsync. Such requests would multiply the states, and
+        // they test the engine and not the plan. The engine's own worlds cover them.
         if world.nodes().iter().any(|node| node.ledger.has_pending()) {
             return;
         }
@@ -68,7 +69,8 @@ impl Spec for PlanSpec {
             }
             _ => true,
         });
-        // Time leaps to an alarm, because nothing is due in between. The last instant stands for "never".
+        // Advance the clock only to the saga's deadlines and wake-up times, because nothing happens in
+        // between. A time of `u64::MAX` means "never".
         let alarms: BTreeSet<WallTime> = saga.into_iter().flat_map(|saga| self.alarms(saga)).collect();
         for now in alarms.into_iter().filter(|at| history.clock < at.0 && at.0 < u64::MAX) {
             let later = [Command::Tick].into_iter().chain(commands.iter().cloned());
@@ -110,7 +112,8 @@ impl Spec for PlanSpec {
 }
 
 impl Environment<Self> for PlanSpec {
-    /// The timer only asks for the time, and any request may bring that.
+    /// The engine's timer only makes it ask for the current time. `requests` already supplies each time that
+    /// matters, so the timer need not expire.
     fn can_expire(&self, _: NodeId, (): &()) -> bool {
         false
     }
@@ -121,20 +124,23 @@ impl ReductionClaims<Self> for PlanSpec {
         true
     }
 
-    /// There is one node. A crash still retains any prefix of the records.
+    /// There is only one node, so no other node can observe when an fsync happens. A crash can still keep any
+    /// prefix of the pending records.
     fn flushes_atomically(&self) -> bool {
         true
     }
 
-    /// Parallel steps reach the same saga by many logs. The saga is never forgotten, and the clock never goes back, so no other
-    /// cell than the identity matters.
+    /// Parallel steps can finish in many orders, which leave different logs for the same saga state. So we
+    /// rewrite the log to a canonical one. Of the cells we need only the identity, because the saga is never
+    /// forgotten and the clock never goes back.
     fn canonicalize(
         &self,
         id: NodeId,
         node: &Node<Self>,
         history: &PlanHistory,
     ) -> Option<(Node<Self>, PlanHistory)> {
-        // Pending notices and records still have the details of the steps.
+        // Simplify the steps only if nothing waits for the disk, because pending notices and records still
+        // contain the details that we would erase.
         let is_durable = !node.ledger.has_pending();
         let mut history = history.clone();
         for saga in node.machine.sagas().filter(|_| is_durable) {
@@ -242,8 +248,9 @@ fn finished_steps(saga: &Workflow) -> StepSet {
     }
 }
 
-/// Removes how each finished step came to its end. No invariant can see that, and parallel steps multiply it. A result that a
-/// condition tests remains, since it tells which steps were skipped.
+/// Erases the details of the calls of each finished step, such as their number. No invariant can see them,
+/// and with parallel steps they multiply the states. We keep a result that a condition tests, because it
+/// tells which steps were skipped.
 fn forget_calls(spec: &WorkflowSpec, saga: &mut Workflow) {
     let finished = finished_steps(saga);
     for (id, step) in (0..).map(StepId).zip(&mut saga.steps) {
