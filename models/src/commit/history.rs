@@ -119,7 +119,8 @@ pub enum ApplicationState {
     HeuristicDamage,
     /// It has confirmed its instruction.
     Done,
-    /// The participant has refused its vote or its query, so it has released its work without an instruction.
+    /// The participant has refused the application's vote or query, so the application has released its work
+    /// without an instruction.
     Finished,
 }
 

@@ -473,8 +473,9 @@ fn check_no_unilateral_decision(seen: &CommitObservation<'_>) -> CheckResult {
 }
 
 /// Checks that a decision is on the coordinator's disk before it is announced. Under presumed abort, that is
-/// needed only for a commit with a yes vote, because otherwise no participant can be misled by the presumed
-/// outcome. In a one-phase transaction it is never needed, because the participant decides.
+/// needed only for a commit with a yes vote: an abort matches the presumed outcome, and read-only
+/// participants do not wait for the outcome. In a one-phase transaction it is never needed, because the
+/// participant decides.
 fn decision_is_durable(
     seen: &CommitObservation<'_>,
     transaction: &TransactionHistory,

@@ -299,8 +299,9 @@ impl ReductionClaims<Self> for PaxosCommitSpec {
         false
     }
 
-    /// Resource managers are interchangeable, and so are acceptors, unless one is down or votes first go to
-    /// only some of them. Leaders never are, because each has its own rank, so `kind` tells them apart.
+    /// Resource managers are interchangeable, and so are acceptors. We claim no symmetry if an acceptor is
+    /// down, or if votes first go to only some acceptors. Leaders are never interchangeable, because each has
+    /// its own rank, so `kind` tells them apart.
     fn is_symmetric(&self) -> bool {
         self.config.initial_acceptors == self.config.acceptors.len() && self.down.is_none()
     }

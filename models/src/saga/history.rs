@@ -167,8 +167,8 @@ impl SagaHistory {
         self.has_effect.insert(step);
     }
 
-    /// Records that the service has refused `step` for good. If an undo was already called, the refusal may
-    /// only mean that the step has been undone, so we cannot conclude that it never had an effect.
+    /// Records that the service has refused `step` for good. A service also refuses a step that it has
+    /// undone. So if an undo was already called, we cannot conclude that the step never had an effect.
     pub(super) fn on_refused(&mut self, step: StepId) {
         let of = StepSet::of(step);
         if self.undo_called.contains(step) {

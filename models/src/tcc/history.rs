@@ -39,8 +39,9 @@ pub struct Branch {
     pub reserved: bool,
     /// Whether the service has reported that it is finished: carried out, or not reserved.
     pub finished: bool,
-    /// Whether the branch is allowed to end differently from the coordinator's decision, because the
-    /// reservation expired, an operator gave up, or the service was abandoned.
+    /// Whether the branch is allowed to end differently from the coordinator's decision: the reservation
+    /// expired, an operator gave up, the service reported a heuristic outcome, or the coordinator abandoned
+    /// the service.
     pub exempt: bool,
     /// Whether the application was notified of heuristic damage (the branch contradicts the decision), and
     /// has not confirmed that with `Done` yet.
