@@ -111,7 +111,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         for notice in shop.take_notices(ME) {
             match notice {
                 Notice::Call(call) => {
-                    shop.request(ME, Request::Answer(call.answer(services.carry_out(&call))))
+                    shop.request(ME, Request::Answer(call.answer(services.carry_out(&call))));
                 }
                 Notice::CompensationStarted { .. } => println!("The orchestrator undoes the finished steps."),
                 Notice::Ended { end, .. } => {

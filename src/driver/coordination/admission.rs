@@ -82,7 +82,7 @@ impl KeyspaceNode {
             let step = lock(&large_writes.window).next(joined, self.retry_timeout, self.now());
             match step {
                 PutStep::Wait(timeout) => {
-                    is_admitted = self.timeout(timeout, write.ticket.turn()).await.is_some()
+                    is_admitted = self.timeout(timeout, write.ticket.turn()).await.is_some();
                 }
                 PutStep::Bypass => return Ok(write),
                 PutStep::Fail => return Err(Error::NotApplied(Cause::TimedOut)),

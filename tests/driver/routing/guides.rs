@@ -151,7 +151,7 @@ fn a_short_first_opening_limits_the_outage_of_a_restart() {
         ..HASTY
     };
     let unchecked = Restart { length: 5 * SECOND, has_checks: false, ..draining.clone() };
-    let posts = Restart { method: Method::POST, calls_per_second: 50, ..draining.clone() };
+    let posts = Restart { method: Method::POST, calls_per_second: 50, ..draining };
     block_on(async {
         for restart in [HASTY, draining, unchecked, posts] {
             for seed in 0..if cfg!(feature = "deep") { 5 } else { 1 } {
