@@ -1,7 +1,9 @@
 use quorate::driver::sagas::{Error, Filter, Refusal, Report, Resolution, Saga, Sagas, Status, StepStatus};
 
-/// What the stock, the bank and the carrier have on record for one order.
+/// What your database, the stock, the bank and the carrier have on record for one order.
 struct Findings {
+    /// `cancel` has succeeded for this order.
+    is_cancelled: bool,
     reservation: Option<String>,
     is_reservation_released: bool,
     payment: Option<String>,
@@ -53,7 +55,7 @@ fn reconcile(sagas: &Sagas, report: &Report, found: &Findings) -> Result<(), Err
             sagas.complete(key, name, result).wait()?;
         }
     }
-    if found.is_reservation_released {
+    if found.is_cancelled || found.is_reservation_released {
         match sagas.cancel_held(key).wait() {
             // The charge was called, but the bank has no payment.
             Err(Error::Refused(Refusal::PastPivot)) => {
@@ -61,6 +63,8 @@ fn reconcile(sagas: &Sagas, report: &Report, found: &Findings) -> Result<(), Err
             }
             outcome => outcome?,
         };
+    }
+    if found.is_reservation_released {
         sagas.resolve(key, "reserve", Resolution::Succeeded).wait()?;
     }
     sagas.release(key).wait().map(drop)
