@@ -36,7 +36,7 @@ pub use dispenser::{Dispenser, granted_range};
 pub use follower::{Follower, decode_setting, encode_setting};
 pub use mark::WorkerMark;
 pub use ownership::{Ownership, Report};
-pub use put_window::{PutStep, PutWindow};
+pub use put_window::PutWindow;
 pub use renewals::{RenewalBatch, RenewalQueue, is_alive, keep_alive_interval, renewal_result};
 pub use runs::{ClaimedRun, JobAbsence, JobClaim, JobStep, pause_of_runner};
 pub use watchers::{Unread, WatchId, Watchers};

@@ -12,8 +12,7 @@ use std::sync::Mutex;
 use super::KeyspaceNode;
 use crate::driver::adapter::lane::{Lane, Ticket};
 use crate::driver::runtime::lock;
-use crate::internal::coordination::{PutStep, PutWindow};
-use crate::replicated::{Cause, Error};
+use crate::internal::coordination::PutWindow;
 use crate::time::Time;
 
 /// How many requests each lane admits at a time. The three lanes together stay below the defaults of
@@ -71,7 +70,7 @@ impl KeyspaceNode {
     }
 
     /// Waits until a large write of `bytes` may be sent.
-    pub(super) async fn admit_large(&self, bytes: usize) -> Result<LargeWrite<'_>, Error> {
+    pub(super) async fn admit_large(&self, bytes: usize) -> LargeWrite<'_> {
         let large_writes = &self.shared.large_writes;
         let joined = self.now();
         large_writes.adjust_lane(joined);
@@ -79,16 +78,13 @@ impl KeyspaceNode {
         let write = LargeWrite { node: self, ticket, bytes, has_succeeded: false };
         let mut is_admitted = write.ticket.ahead.is_none();
         while !is_admitted && !self.is_stopped() {
-            let step = lock(&large_writes.window).next(joined, self.retry_timeout, self.now());
-            match step {
-                PutStep::Wait(timeout) => {
-                    is_admitted = self.timeout(timeout, write.ticket.turn()).await.is_some();
-                }
-                PutStep::Bypass => return Ok(write),
-                PutStep::Fail => return Err(Error::NotApplied(Cause::TimedOut)),
+            let timeout = lock(&large_writes.window).time_to_wait(joined, self.retry_timeout, self.now());
+            if timeout.is_zero() {
+                return write;
             }
+            is_admitted = self.timeout(timeout, write.ticket.turn()).await.is_some();
         }
         lock(&large_writes.window).on_admission(self.now());
-        Ok(write)
+        write
     }
 }

@@ -76,7 +76,7 @@ impl KeyspaceNode {
             check_depth(txn)?;
         }
         let mut large = match PutWindow::large_bytes(&command) {
-            Some(bytes) => Some(self.admit_large(bytes).await?),
+            Some(bytes) => Some(self.admit_large(bytes).await),
             None => None,
         };
         let _ticket = self.admit(&self.shared.writes).await;

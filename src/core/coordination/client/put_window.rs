@@ -32,17 +32,6 @@ pub struct PutWindow {
     last_failure: Option<Time>,
 }
 
-/// What a large write does while it has not been admitted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PutStep {
-    /// Wait for admission, at most for this time.
-    Wait(Duration),
-    /// Send the write beyond the limit.
-    Bypass,
-    /// Fail as not applied.
-    Fail,
-}
-
 impl PutWindow {
     /// The bytes of the keys and values that `command` puts, if it is large. Limit its nesting first.
     #[must_use]
@@ -69,22 +58,17 @@ impl PutWindow {
         self.last_failure.is_some_and(|at| now.since(at) < PERIOD)
     }
 
-    /// The next step of a write that has waited since `joined`.
+    /// How much longer a write that has waited since `joined` should wait for admission. At zero, it is sent
+    /// beyond the limit. That happens in two cases:
     ///
-    /// If nothing has been admitted for a third of `retry_timeout`, the write bypasses the limit. The writes in
-    /// flight may belong to futures that their task is not polling, so waiting for them could deadlock.
+    /// - Nothing has been admitted for a third of `retry_timeout`. The writes in flight may belong to futures
+    ///   that their task is not polling, so waiting for them could deadlock.
+    /// - The write has waited for four thirds of `retry_timeout`. The limit also stays low on a healthy cluster
+    ///   with slow disks, so we must not fail the write. If there is an overload, the replica sheds it.
     #[must_use]
-    pub fn next(&self, joined: Time, retry_timeout: Duration, now: Time) -> PutStep {
+    pub fn time_to_wait(&self, joined: Time, retry_timeout: Duration, now: Time) -> Duration {
         let patience = retry_timeout / 3;
-        let until_bypass = self.last_admission.after(patience).since(now);
-        let until_failure = joined.after(patience).after(retry_timeout).since(now);
-        if until_bypass.is_zero() {
-            PutStep::Bypass
-        } else if until_failure.is_zero() {
-            PutStep::Fail
-        } else {
-            PutStep::Wait(until_bypass.min(until_failure))
-        }
+        self.last_admission.min(joined.after(retry_timeout)).after(patience).since(now)
     }
 
     /// A write has been admitted within the limit.

@@ -106,6 +106,22 @@ fn the_limit_of_bytes_grows_with_the_throughput() {
     });
 }
 
+/// The limit of bytes needs several fsyncs to grow, which takes longer than these puts may wait.
+#[test]
+fn waiting_for_the_limit_of_bytes_fails_no_put() {
+    crate::scenario(0..2).run(async |sim| {
+        let node = sim.keyspace(1).any();
+        let import = async |handle: &KeyspaceNode| {
+            handle.put("key", "").await.unwrap();
+            sim.inject(Fault::SlowDisk(node.host(), SECOND / 4));
+            for put in begin_puts(sim, &handle.with_retry_timeout(SECOND), 300, 30_000) {
+                assert!(put.await.unwrap(), "a put has failed");
+            }
+        };
+        node.call(import).await.unwrap();
+    });
+}
+
 #[test]
 fn a_put_that_nobody_polls_blocks_no_other_for_long() {
     on_one_node(async |sim, node| {
