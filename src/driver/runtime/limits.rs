@@ -12,6 +12,8 @@ pub struct Limits {
     /// The longest encoded message, in bytes. Use the same limit on all nodes: a node rejects longer messages.
     pub message_bytes: u32,
     /// Received messages that wait for the machine. At this limit the node stops reading from connections.
+    /// The groups of a host or of a sharded node share their connections, so a group drops further messages
+    /// instead. Raft then retransmits them, so a very small limit costs much of a slow link's capacity.
     pub messages_in: usize,
     /// Messages that wait to be sent to one peer, and as many that are [urgent](crate::machine::Machine::is_urgent). Beyond
     /// this limit the oldest are dropped. Services, sagas and transactions lower Raft's `max_inflight_messages` to half of it.

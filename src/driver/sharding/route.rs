@@ -268,7 +268,7 @@ impl Routed {
                 return result;
             }
             let now = shared.executor.now();
-            let extension = self.attempts.extension(&lock(&shared.contacts), sent, &shared.timing, now);
+            let extension = self.attempts.extension(&mut lock(&shared.contacts), sent, &shared.timing, now);
             let Some(extension) = extension else { break };
             timeout = extension;
         }
@@ -291,6 +291,7 @@ impl Routed {
 impl Drop for Routed {
     fn drop(&mut self) {
         self.attempts.finish(&mut lock(&self.shared.router));
+        self.attempts.stop_scouting(&mut lock(&self.shared.contacts));
     }
 }
 
@@ -313,7 +314,7 @@ async fn ask<O: Submit>(
         let outcome = shared.call(node, call, shared.timing.request_timeout);
         O::output_of_call(either(outcome, link_closed(&shared, node)).await)?
     };
-    lock(&shared.contacts).on_served(node, sent, shared.executor.now());
+    lock(&shared.contacts).on_served(group, node, sent, shared.executor.now());
     Ok(output)
 }
 

@@ -16,6 +16,7 @@ mod overload;
 mod repairs;
 mod requests;
 mod salvage;
+mod sink;
 mod sizes;
 mod sources;
 mod upgrades;

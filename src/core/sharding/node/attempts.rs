@@ -2,14 +2,17 @@
 //!
 //! An attempt without an answer may be lost, or its member may be broken, and then another member should get
 //! the request soon. But the attempt may also be waiting in a backlog, and then each copy lengthens that
-//! backlog until no attempt finishes in time. We tell the cases apart by the other requests that the same
-//! member has served recently (see `Contacts::latency`):
+//! backlog until no attempt finishes in time. We tell the cases apart by our other requests:
 //!
-//! - An attempt times out only once it has taken twice as long as the slowest of them. If the member serves
-//!   requests quickly or not at all, the timeout is that of `Timing::attempt_timeout`.
-//! - A member is *backlogged* if it serves requests, but takes longer than that timeout. All members share one
-//!   log, so we do not move a request away from a backlogged member. The congestion window of its replica
-//!   decides which writes are shed.
+//! - A member is *backlogged* if it serves requests, but some have recently taken longer than
+//!   `Timing::attempt_timeout` (see `Contacts::backlog`). An attempt there times out only once it has taken
+//!   twice as long as the slowest of them. Shorter delays do not count, because a single lost message causes
+//!   those too.
+//! - All members share one log, so we do not move a request away from a backlogged member. The congestion
+//!   window of its replica decides which writes are shed.
+//! - If the group has served none of our requests since an attempt was sent, we have no latency to go by: a
+//!   long backlog looks like a broken member. So only one request, the group's *scout*, tries other members.
+//!   The attempts of the other requests do not time out until the group serves a request again.
 
 use alloc::collections::BTreeSet;
 use core::time::Duration;
@@ -45,6 +48,8 @@ pub struct RouteAttempts {
     has_failed: bool,
     /// Whether we have given up before the deadline, because a retry would only add to an overload.
     is_shed: bool,
+    /// The group whose scout this request is.
+    scouted: Option<GroupId>,
     /// The cause to report if the deadline passes.
     cause: Cause,
     /// The nodes that have rejected an attempt because their disk is full, and the time of the first retry
@@ -109,6 +114,7 @@ impl RouteAttempts {
             reach,
             has_failed: false,
             is_shed: false,
+            scouted: None,
             cause: Cause::TimedOut,
             full: BTreeSet::new(),
             full_since: None,
@@ -170,12 +176,41 @@ impl RouteAttempts {
 
     /// Call this when the timeout of the attempt that was `sent` expires. Returns how much longer to wait
     /// before asking again, or `None` if the attempt has timed out.
-    pub fn extension(&self, contacts: &Contacts, sent: Time, timing: &Timing, now: Time) -> Option<Duration> {
-        let latency = contacts.latency(self.turns.member()?, now)?;
+    pub fn extension(
+        &mut self,
+        contacts: &mut Contacts,
+        sent: Time,
+        timing: &Timing,
+        now: Time,
+    ) -> Option<Duration> {
+        let (group, member) = self.turns.chosen()?;
+        let latency = contacts.backlog(member, timing, now).unwrap_or_default();
         let left = latency.saturating_mul(2).saturating_sub(now.since(sent));
-        // Extend in short steps, so that we notice if the member stops serving requests in the meantime.
-        let step = left.min(timing.attempt_timeout(0)).min(self.schedule.time_left(now));
-        (!step.is_zero()).then_some(step)
+        let step = if !left.is_zero() {
+            // Extend in short steps, so that we notice if the member stops serving requests in the meantime.
+            left.min(timing.attempt_timeout(0))
+        } else if contacts.has_served_since(group, sent) || self.try_to_scout(contacts, group) {
+            return None;
+        } else {
+            // If the scout finds a working member, this request should follow soon.
+            timing.heartbeat_interval / 2
+        };
+        Some(step.min(self.schedule.time_left(now))).filter(|step| !step.is_zero())
+    }
+
+    /// Makes this request the scout of `group`, unless another request is. Returns whether it is the scout.
+    fn try_to_scout(&mut self, contacts: &mut Contacts, group: GroupId) -> bool {
+        self.stop_scouting(contacts);
+        self.scouted = contacts.claim_scout(group).then_some(group);
+        self.scouted.is_some()
+    }
+
+    /// Lets another request become the scout, if this one is. Call this when the request ends, whatever the
+    /// outcome.
+    pub fn stop_scouting(&mut self, contacts: &mut Contacts) {
+        if let Some(group) = self.scouted.take() {
+            contacts.release_scout(group);
+        }
     }
 
     /// For [`Reach::Anywhere`]: call this before [`on_setback`](Self::on_setback). If the attempt has timed
@@ -183,7 +218,7 @@ impl RouteAttempts {
     pub fn check_backlog(&mut self, setback: &Setback, contacts: &Contacts, timing: &Timing, now: Time) {
         let Setback::Failed(Failure::Replica(error)) = setback else { return };
         let (replicated::Error::NotApplied(cause) | replicated::Error::Unknown(cause)) = *error;
-        let Some(member) = self.turns.member().filter(|_| cause == Cause::TimedOut) else { return };
+        let Some((_, member)) = self.turns.chosen().filter(|_| cause == Cause::TimedOut) else { return };
         let Some(latency) = contacts.backlog(member, timing, now) else { return };
         self.turns.excuse();
         // The member has shed this request. A retry costs nothing while it waits in our own replica's queue,

@@ -30,6 +30,10 @@ pub struct Contacts {
     last_silent: Option<NodeId>,
     /// For each node, the slowest attempt that it has recently served: how long it took, and when it ended.
     slowest: BTreeMap<NodeId, (Duration, Time)>,
+    /// When each group last served a request of this node.
+    served: BTreeMap<GroupId, Time>,
+    /// The groups that have a scout (see `attempts.rs`).
+    scouted: BTreeSet<GroupId>,
 }
 
 impl Contacts {
@@ -44,6 +48,8 @@ impl Contacts {
             unreachable: BTreeSet::new(),
             last_silent: None,
             slowest: BTreeMap::new(),
+            served: BTreeMap::new(),
+            scouted: BTreeSet::new(),
         }
     }
 
@@ -70,8 +76,10 @@ impl Contacts {
         }
     }
 
-    /// Records that an attempt at `node`, sent at `sent`, has returned the result of a client's request.
-    pub fn on_served(&mut self, node: NodeId, sent: Time, now: Time) {
+    /// Records that the replica of `group` at `node` has returned the result of a client's request, for an
+    /// attempt that was sent at `sent`.
+    pub fn on_served(&mut self, group: GroupId, node: NodeId, sent: Time, now: Time) {
+        self.served.insert(group, now);
         let latency = now.since(sent);
         let (slowest, at) = self.slowest.entry(node).or_insert((latency, now));
         if latency >= *slowest || now.since(*at) >= *slowest {
@@ -80,17 +88,27 @@ impl Contacts {
         }
     }
 
-    /// How long `node` currently takes to serve a request, or `None` if it has served none recently. A
+    /// How long `node` currently takes to serve a request, if it is backlogged (see `attempts.rs`). A
     /// measurement is valid for twice its own length, because a slow disk answers in batches that are about
     /// that far apart. `on_served` replaces it after half of that time, so a busy node always has one.
-    pub(super) fn latency(&self, node: NodeId, now: Time) -> Option<Duration> {
+    pub(super) fn backlog(&self, node: NodeId, timing: &Timing, now: Time) -> Option<Duration> {
         let (latency, at) = *self.slowest.get(&node)?;
-        (now.since(at) < latency.saturating_mul(2)).then_some(latency)
+        let is_valid = now.since(at) < latency.saturating_mul(2);
+        (is_valid && latency >= timing.attempt_timeout(0)).then_some(latency)
     }
 
-    /// The latency of `node`, if it is backlogged (see `attempts.rs`).
-    pub(super) fn backlog(&self, node: NodeId, timing: &Timing, now: Time) -> Option<Duration> {
-        self.latency(node, now).filter(|latency| *latency >= timing.attempt_timeout(0))
+    /// Whether any member of `group` has served a request of this node after `time`.
+    pub(super) fn has_served_since(&self, group: GroupId, time: Time) -> bool {
+        self.served.get(&group).is_some_and(|served| *served > time)
+    }
+
+    /// Records that `group` has a scout. Returns false if it already had one.
+    pub(super) fn claim_scout(&mut self, group: GroupId) -> bool {
+        self.scouted.insert(group)
+    }
+
+    pub(super) fn release_scout(&mut self, group: GroupId) {
+        self.scouted.remove(&group);
     }
 
     /// Records which members of `group` this node currently `reaches`. A closed connection reveals a stopped
@@ -210,9 +228,9 @@ impl Turns {
         self.last.is_some()
     }
 
-    /// The member that `next` has chosen, until its attempt ends.
-    pub(super) fn member(&self) -> Option<NodeId> {
-        self.last.map(|(_, node)| node)
+    /// The member that `next` has chosen, and its group, until the attempt ends.
+    pub(super) const fn chosen(&self) -> Option<(GroupId, NodeId)> {
+        self.last
     }
 
     /// Ends the attempt without counting a failure, so that the member keeps its rank.

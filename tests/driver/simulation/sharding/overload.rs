@@ -1,17 +1,15 @@
 //! More writes than the groups can serve. A slow member gets no copies of a write, but a broken one is still
 //! passed over after one timeout.
 
-use std::iter::empty;
 use std::time::Duration;
 
+use quorate::driver::Limits;
 use quorate::driver::sharding::{Node, Setup};
-use quorate::raft::Index;
-use quorate::replicated::StateMachine;
-use quorate::sharding::{Key, KeyRange, Keyed, Measure};
 use quorate::testing::simulation::{Fault, Sim, Simulation};
 
 use super::fixture::{Fixture, Member, launch, long_scenario, scenario, sleep};
 use super::journals::{Name, append_slowly};
+use super::sink::Sink;
 use crate::bursts::{COMMAND_BYTES, Excess, OVERLOADED, assert_recovery};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -23,7 +21,13 @@ fn workload_with_a_burst() {
     Simulation::new(0..12).must_reach([OVERLOADED]).run(async |sim| {
         // A fourth node has no replica of the key, so its writes cross the network twice.
         let founders = sim.pick(&[3, 4]);
-        let nodes = sim.nodes(founders, |boot| launch::<Sink>(boot, Setup::from(boot.service_setup())));
+        let nodes = sim.nodes(founders, |boot| {
+            let mut setup = Setup::from(boot.service_setup());
+            // A host drops the messages that do not fit into a group's inbox. With a tiny inbox, Raft's
+            // retransmissions fill the link, and a follower cannot keep up even without a burst.
+            setup.service.options.limits.messages_in = Limits::default().messages_in;
+            launch::<Sink>(boot, setup)
+        });
         let write = |node: &Node<Sink>| node.write("x".repeat(COMMAND_BYTES));
         assert_recovery(sim, &nodes, Excess::Repeated, write).await;
     });
@@ -101,42 +105,42 @@ fn a_broken_member_costs_a_write_one_timeout() {
     });
 }
 
-/// Discards its commands, which all have the same key.
-#[derive(Default)]
-struct Sink;
-
-impl StateMachine for Sink {
-    type Command = String;
-    type Response = ();
-    type Query = ();
-    type Answer = ();
-    type Snapshot = [u8; 0];
-
-    fn apply(&mut self, _: Index, _: String) {}
-    fn query(&self, (): ()) {}
-    fn snapshot(&self) -> [u8; 0] {
-        []
-    }
-    fn restore(&mut self, _: u8) {}
+/// One lost message can delay a write this long, so the delay is no sign of a backlog.
+#[test]
+fn one_slow_write_does_not_delay_a_failover() {
+    scenario(|sim| {
+        let fixture = cluster();
+        let outsider = fixture.join();
+        outsider.append(NAME).unwrap();
+        let group = outsider.owner(NAME);
+        outsider.with(|node| node.write(append_slowly(NAME, SECOND * 8 / 10)).wait().map(drop)).unwrap();
+        let leader = fixture.node(outsider.with(|node| node.leader_of(group)).unwrap().0);
+        sim.inject(Fault::PowerCut(leader.0.host()));
+        let time = time_of_a_write(&outsider);
+        assert!(time < SECOND * 3 / 2, "{time:?}");
+        sim.heal_all();
+    });
 }
 
-impl Keyed for Sink {
-    type Value = ();
-
-    fn command_keys(_: &String) -> Vec<Key> {
-        Self::query_keys(&())
-    }
-    fn query_keys((): &()) -> Vec<Key> {
-        vec![Key::slot("key")]
-    }
-    fn export(&self, _: &KeyRange) -> impl Iterator<Item = (Key, ())> {
-        empty()
-    }
-    fn import(&mut self, _: Key, (): ()) {}
-    fn drop_range(&mut self, _: &KeyRange, _: usize) -> usize {
-        0
-    }
-    fn measure(&self, _: &KeyRange) -> Measure {
-        Measure::new(0, 0, None)
-    }
+/// The first of these writes to time out is the scout, and the others wait for its result.
+#[test]
+fn concurrent_writes_all_leave_a_broken_member() {
+    scenario(|sim| {
+        let fixture = cluster();
+        let node = fixture.node(1);
+        node.append(NAME).unwrap();
+        let group = node.owner(NAME);
+        let leader = node.with(|node| node.leader_of(group)).unwrap();
+        let follower = fixture.node(leader.0 % 3 + 1);
+        follower.append(NAME).unwrap();
+        sim.inject(Fault::HungDisk(follower.0.host()));
+        let began = sim.now();
+        follower.with(|node| {
+            let replies: Vec<_> = (0..20).map(|_| node.write(append_slowly(NAME, Duration::ZERO))).collect();
+            assert!(replies.into_iter().all(|reply| reply.wait().is_ok()));
+        });
+        let time = sim.now() - began;
+        assert!(time < SECOND * 3 / 2, "{time:?}");
+        sim.heal_all();
+    });
 }
