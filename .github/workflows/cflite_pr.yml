@@ -35,6 +35,9 @@ jobs:
       - name: Run fuzzers (${{ matrix.sanitizer }})
         id: run
         uses: google/clusterfuzzlite/actions/run_fuzzers@v1
+        env:
+          # By default, ClusterFuzzLite ignores an input that hangs, and the job passes.
+          REPORT_TIMEOUTS: "True"
         with:
           language: rust
           github-token: ${{ secrets.GITHUB_TOKEN }}
