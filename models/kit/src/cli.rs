@@ -255,9 +255,10 @@ struct MutantsArgs {
     /// Test only this mutant. May be repeated.
     #[arg(long, value_name = "NAME")]
     only: Vec<String>,
-    /// How to search for the bugs.
-    #[arg(long, value_enum, default_value_t = Explorers::Both)]
-    explorers: Explorers,
+    /// How to search for every bug; default: exhaustive checks, and simulation only for a mutant whose file
+    /// sets `search_misses` or whose protocol has no worlds.
+    #[arg(long, value_enum)]
+    explorers: Option<Explorers>,
     /// Test only the mutants whose files name this engine for their exhaustive checks; with --only, use this engine.
     #[arg(long, value_enum)]
     engine: Option<Engine>,

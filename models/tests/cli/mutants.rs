@@ -273,7 +273,7 @@ fn a_function_that_a_build_script_calls_is_built_separately() {
 }
 
 #[test]
-fn a_mutant_that_one_explorer_misses_needs_a_valid_reason() {
+fn a_mutant_that_the_search_misses_needs_a_valid_reason() {
     let toy = Toy::simulated();
     toy.mutant("both", "", "two = 2;", "two = 3; @reached;");
     // Only the simulator doubles a 7, the checks never do.
@@ -291,18 +291,12 @@ fn a_mutant_that_one_explorer_misses_needs_a_valid_reason() {
     toy.mutant("other-named", "simulator_expect = [\"small\"]", "two * x", "@reached; two * x * 100");
     toy.mutant("panics", "simulator_expect = [\"never panics\"]", "return 14;", "{ @reached; } panic!();");
 
-    let (grades, said) = toy.grades(VIOLATED, &[]);
+    let (grades, said) = toy.grades(VIOLATED, &["--explorers", "both"]);
     for (name, outcome, passed, found_by, detail) in [
         ("both", "killed", true, json!(["dfs", "simulator"]), Value::Null),
         ("seed", "killed", false, json!(["simulator"]), json!("the search does not reach the edited line")),
         ("seed-argued", "killed", true, json!(["simulator"]), Value::Null),
-        (
-            "none-missed",
-            "killed",
-            false,
-            json!(["dfs", "simulator"]),
-            json!("the simulator finds it, contrary to its file: remove `simulator_misses`"),
-        ),
+        ("none-missed", "killed", true, json!(["dfs", "simulator"]), Value::Null),
         (
             "unreached",
             "not_reached",
@@ -337,7 +331,7 @@ fn a_mutant_that_one_explorer_misses_needs_a_valid_reason() {
     assert_eq!(grades["panics"]["simulator"]["property"], "never panics");
     assert!(said.err.contains("missed by the search: No seven."), "{}", said.err);
     assert!(
-        said.err.contains("9 mutants: 7 killed, 1 survived, 1 not reached; 7 NOT AS CLAIMED"),
+        said.err.contains("9 mutants: 7 killed, 1 survived, 1 not reached; 6 NOT AS CLAIMED"),
         "{}",
         said.err
     );
@@ -359,18 +353,28 @@ fn each_explorer_can_be_run_alone() {
     let (grades, _) = toy.grades(VIOLATED, &["--seeds", "0..3"]);
     assert_eq!(grades["seed"]["outcome"], "not_reached");
 
-    // `simulator_misses` holds for the default options. A longer run that finds the mutant does not refute it.
-    let toy = Toy::simulated();
-    toy.mutant("odd", "simulator_misses = \"Chance.\"", "two = 2;", "two = 3; @reached;");
-    toy.grades(VIOLATED, &[]);
-    toy.grades(HOLDS, &["--events", "1001"]);
-
     let toy = Toy::new();
     toy.mutant("killed", "", "two = 2;", "two = 3; @reached;");
     let said = toy.run(&["--explorers", "simulate"]);
     assert!(said.status == UNDECIDED && said.err.contains("`fake` has no simulation"), "{}", said.err);
-    let said = toy.run(&[]);
+    let said = toy.run(&["--explorers", "both"]);
     assert!(said.status == HOLDS && said.out.contains("its mutants have one explorer"), "{}", said.err);
+}
+
+#[test]
+fn by_default_the_simulator_runs_only_where_it_is_needed() {
+    let mut toy = Toy::simulated();
+    toy.mutant("odd", "", "two = 2;", "two = 3; @reached;");
+    toy.mutant("seed", "search_misses = \"No seven.\"", "return 14;", "@reached; return 15;");
+    let (grades, _) = toy.grades(HOLDS, &[]);
+    assert_eq!(grades["odd"]["found_by"], json!(["dfs"]));
+    assert_eq!(grades["odd"]["simulator"], Value::Null);
+    assert_eq!(grades["seed"]["found_by"], json!(["simulator"]));
+
+    // Without worlds, only the simulator can kill a mutant.
+    toy.registry.protocols[0].checks.clear();
+    let (grades, _) = toy.grades(HOLDS, &[]);
+    assert_eq!(grades["odd"]["found_by"], json!(["simulator"]));
 }
 
 /// The package is built with the features of the selected protocol only.
@@ -400,10 +404,17 @@ fn unchanged_sources_must_pass_the_simulator_too() {
     let toy = Toy::simulated();
     toy.write("src/lib.rs", &LIB.replace("return 14", "return 15"));
     toy.mutant("killed", "", "two = 2;", "two = 3; @reached;");
+    let said = toy.run(&["--explorers", "both"]);
+    assert_eq!(said.status, VIOLATED);
+    assert!(said.err.contains("`simulate fake --seeds 0..1500 --events 1000`"), "{}", said.err);
+    toy.grades(HOLDS, &["--explorers", "both", "--seeds", "0..3"]);
+
+    // By default, the unchanged sources are simulated only if a mutant is.
+    toy.grades(HOLDS, &[]);
+    toy.mutant("seed", "search_misses = \"No seven.\"", "return 15;", "@reached; return 17;");
     let said = toy.run(&[]);
     assert_eq!(said.status, VIOLATED);
     assert!(said.err.contains("`simulate fake --seeds 0..1500 --events 1000`"), "{}", said.err);
-    toy.grades(HOLDS, &["--seeds", "0..3"]);
 }
 
 #[test]
@@ -412,7 +423,7 @@ fn the_json_and_the_page_report_settings_and_results() {
     toy.mutant("both", "", "two = 2;", "two = 3; @reached;");
     toy.mutant("seed", "search_misses = \"No | seven.\"", "return 14;", "@reached; return 15;");
     let page = toy.folder.path().join("page.md");
-    let said = toy.run(&["--json", "-", "--markdown", page.to_str().expect("text")]);
+    let said = toy.run(&["--explorers", "both", "--json", "-", "--markdown", page.to_str().expect("text")]);
     let mut document: Value = serde_json::from_str(&said.out).expect("JSON");
     document["mutants"] = json!(document["mutants"].as_array().map(Vec::len));
     let expected = json!({

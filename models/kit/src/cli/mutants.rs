@@ -4,8 +4,9 @@
 //! A check proves little until it has been seen to fail. A *mutant* is a small edit of the real source that
 //! introduces a known bug, together with the property that it must violate. A mutant that survives (is not
 //! detected) shows a gap in the model. A mutant whose line is never executed shows that the worlds are too
-//! small. Each mutant is run by two *explorers*: exhaustive checks of small worlds, and the simulator. Each
-//! explorer must find every mutant, or the mutant's file must explain why it cannot.
+//! small. Two *explorers* can run a mutant: the search, which checks small worlds exhaustively, and the
+//! simulator. The simulator is far slower, so by default it runs only for a mutant whose file says that the
+//! search misses it, or whose protocol has no worlds.
 //!
 //! | file | concern |
 //! |---|---|
@@ -22,7 +23,8 @@
 //! be added at any time.
 //!
 //! - `version`, `bounds`, `explorers` (`exhaustive`, `simulate`, `both`), `seeds` (`[first, end]`, the end not
-//!   included), `events`: what was run;
+//!   included), `events`: what was run. `explorers` is also `both` by default, when only some mutants are
+//!   simulated;
 //! - `passed`, `outcomes` (the number of mutants for each outcome that occurred), `found_by` (likewise for each
 //!   explorer, with `two` for mutants found by two): the results;
 //! - `mutants`: one [`Grade`] each, in which `search` and `simulator` are a [`Finding`](finding::Finding) or null; also
@@ -61,8 +63,7 @@ use grade::{Grade, Outcome};
 use spec::Claim;
 use workspace_copy::{Binary, RunError, WorkspaceCopy};
 
-/// The default seeds of the simulator. A mutant file's claim that the simulator misses it
-/// (`simulator_misses`) is only enforced for these seeds.
+/// The default seeds of the simulator.
 pub(super) const SEEDS: &str = "0..1500";
 /// The default number of events under faults, for each seed.
 pub(super) const EVENTS: u64 = 1_000;
@@ -157,7 +158,7 @@ impl<'a> Document<'a> {
         Self {
             version: VERSION,
             bounds: args.bounds.name(),
-            explorers: args.explorers,
+            explorers: args.explorers.unwrap_or_default(),
             seeds: (args.seeds.start, args.seeds.end),
             events: args.events,
             passed: grades.iter().all(|grade| grade.passed),
@@ -182,8 +183,9 @@ pub(super) fn mutants(
         return Ok(VIOLATED);
     }
     for protocol in &protocols {
-        if chosen.iter().any(|mutant| mutant.protocol == protocol.name) {
-            check_explorers(protocol, args, screen)?;
+        let ours: Vec<&Mutant> = chosen.iter().filter(|mutant| mutant.protocol == protocol.name).collect();
+        if !ours.is_empty() {
+            check_explorers(protocol, explorers_for(args.explorers, protocol, &ours), screen)?;
         }
     }
     let names = protocols.iter().map(|protocol| protocol.name).collect();
@@ -233,26 +235,34 @@ fn selected_mutants(
     } else if let Some(engine @ (Engine::Builtin | Engine::Stateright)) = args.engine {
         mutants.retain(|mutant| mutant.spec.engine.unwrap_or(Engine::Builtin) == engine);
     }
-    if args.only.is_empty() && !args.explorers.includes_simulator() {
+    if args.only.is_empty() && args.explorers == Some(Explorers::Exhaustive) {
         let has_worlds = |name: &str| protocols.iter().any(|it| it.name == name && !it.checks.is_empty());
         mutants.retain(|mutant| has_worlds(&mutant.protocol));
     }
     Ok(mutants)
 }
 
+/// The explorers to run for these `mutants` of `protocol`. Unless the user has `requested` others, we add the
+/// simulator to the search only if one of the mutants needs it.
+fn explorers_for(requested: Option<Explorers>, protocol: &Protocol, mutants: &[&Mutant]) -> Explorers {
+    let needs_simulator =
+        protocol.checks.is_empty() || mutants.iter().any(|mutant| mutant.spec.search_misses.is_some());
+    requested.unwrap_or(if needs_simulator { Explorers::Both } else { Explorers::Exhaustive })
+}
+
 /// Checks that `protocol` supports at least one of the requested explorers (exhaustive search and simulator).
 /// Prints a notice if the simulator was requested as well but the protocol has none.
-fn check_explorers(protocol: &Protocol, args: &MutantsArgs, screen: &mut Screen<'_>) -> Result<(), String> {
+fn check_explorers(protocol: &Protocol, explorers: Explorers, screen: &mut Screen<'_>) -> Result<(), String> {
     let name = protocol.name;
-    if protocol.checks.is_empty() && !args.explorers.includes_simulator() {
+    if protocol.checks.is_empty() && !explorers.includes_simulator() {
         return Err(format!(
             "`{name}` has no worlds: add the simulator to `--explorers`, or do not select it"
         ));
     }
-    if protocol.simulation.is_some() || !args.explorers.includes_simulator() {
+    if protocol.simulation.is_some() || !explorers.includes_simulator() {
         return Ok(());
     }
-    if !args.explorers.includes_search() {
+    if !explorers.includes_search() {
         return Err(format!("`{name}` has no simulation: set `Protocol::simulation`, or do not select it"));
     }
     screen.print(format_args!("{name} has no simulation: its mutants have one explorer"));
@@ -298,8 +308,8 @@ struct MutationRun<'a> {
 }
 
 impl MutationRun<'_> {
-    /// Checks the unmodified sources, in every world that a selected mutant runs and with every seed. Returns the
-    /// properties of these worlds, by protocol.
+    /// Checks the unmodified sources, in every world and with every seed that a selected mutant runs. Returns
+    /// the properties of these worlds, by protocol.
     ///
     /// Returns no properties if the baseline is skipped.
     fn baseline(
@@ -326,7 +336,7 @@ impl MutationRun<'_> {
                 let properties = self.search_baseline(&binary, protocol, &worlds(&ours, protocol), screen)?;
                 known.insert(protocol.name.to_owned(), properties);
             }
-            if self.uses_simulator(protocol) {
+            if self.uses_simulator(protocol, &ours) {
                 self.simulator_baseline(&binary, protocol, screen)?;
             }
         }
@@ -380,12 +390,13 @@ impl MutationRun<'_> {
 
     /// Whether the worlds of `protocol` are explored for its mutants.
     fn uses_search(&self, protocol: &Protocol) -> bool {
-        self.args.explorers.includes_search() && !protocol.checks.is_empty()
+        self.args.explorers.is_none_or(Explorers::includes_search) && !protocol.checks.is_empty()
     }
 
-    /// Whether mutants of `protocol` are simulated.
-    fn uses_simulator(&self, protocol: &Protocol) -> bool {
-        self.args.explorers.includes_simulator() && protocol.simulation.is_some()
+    /// Whether any of these `mutants` of `protocol` is simulated.
+    fn uses_simulator(&self, protocol: &Protocol, mutants: &[&Mutant]) -> bool {
+        let explorers = explorers_for(self.args.explorers, protocol, mutants);
+        explorers.includes_simulator() && protocol.simulation.is_some()
     }
 
     /// Builds the workspace copy in its current state, with all selected protocols or `only` one of them.
@@ -451,7 +462,7 @@ impl MutationRun<'_> {
         let search = || search::evaluate(copy, self.args, &binary, protocol, mutant, marked);
         let simulate = || simulator::evaluate(copy, self.args, &binary, protocol, mutant, marked);
         let search = self.uses_search(protocol).then(search);
-        Grade::of(mutant, search, self.uses_simulator(protocol).then(simulate))
+        Grade::of(mutant, search, self.uses_simulator(protocol, &[mutant]).then(simulate))
     }
 }
 

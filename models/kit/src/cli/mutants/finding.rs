@@ -46,8 +46,8 @@ pub(crate) struct Finding {
     pub(crate) reached: Option<bool>,
     /// The explanation in the mutant's file of why this explorer cannot find it, if there is one.
     pub(crate) argument: Option<String>,
-    /// Whether it is an error to find the mutant despite `argument`. That was written for the default bounds,
-    /// seeds and events, and a larger run may legitimately find more.
+    /// Whether it is an error to find the mutant despite `argument`. This is set only for the search at the
+    /// default bounds, because `search_misses` was written for those, and larger worlds may find more.
     pub(crate) binding: bool,
     /// What went wrong, or which parts did not end.
     pub(crate) detail: Option<String>,
@@ -98,11 +98,11 @@ impl Finding {
     /// Compares this finding with what the mutant's file claims, and describes the contradiction if there is
     /// one.
     pub(crate) fn mismatch(&self, mutant: &Mutant, role: Role) -> Option<String> {
-        let (who, key) = (role.name(), role.key());
+        let who = role.name();
         let detail = self.detail.as_ref().map_or_else(String::new, |detail| format!("; {detail}"));
         match (self.verdict, &self.property, &self.argument) {
             (Verdict::Found, _, Some(_)) if self.binding => {
-                Some(format!("{who} finds it, contrary to its file: remove `{key}`"))
+                Some(format!("{who} finds it, contrary to its file: remove `search_misses`"))
             }
             (Verdict::Found, ..) => None,
             (Verdict::Failed, ..) => {
@@ -137,14 +137,6 @@ impl Role {
         match self {
             Self::Search => "the search",
             Self::Simulator => "the simulator",
-        }
-    }
-
-    /// The key with which a mutant's file explains why this explorer misses it.
-    const fn key(self) -> &'static str {
-        match self {
-            Self::Search => "search_misses",
-            Self::Simulator => "simulator_misses",
         }
     }
 

@@ -4,18 +4,20 @@
 //!
 //! | outcome | meaning | passes |
 //! | --- | --- | --- |
-//! | killed | at least one explorer found a violation of a property in `expect` | if each explorer behaves as the file claims |
+//! | killed | at least one explorer found a violation of a property in `expect` | if the search behaves as the file claims |
 //! | survived | no expected property was violated, and the line was reached or has no mark; another violated property is named | no |
-//! | not_reached | neither explorer reached the line | no |
+//! | not_reached | no explorer that ran reached the line | no |
 //! | missed | only one explorer ran, and the file explains why it does not find the bug | yes |
 //! | equivalent, inapplicable | claimed by `expected_outcome = ".."` with an `argument = ".."`; if there are edits, they are planted, and no property may be violated | yes |
 //! | stale | `find` does not occur exactly once, or a named world or property does not exist | no |
 //! | build_failed | the edited source does not compile | no |
 //!
 //! # Rules
-//! - **Each explorer finds each mutant, or the file explains why it cannot.** A miss without an explanation fails. So does an
-//!   explanation for a mutant that *is* found. This is deterministic for the default bounds, seeds and events; larger ones may find
-//!   more. Before you explain a miss, check whether the simulator could sample what it lacks (`models/src/<protocol>/simulation.rs`).
+//! - **The search finds each mutant, or `search_misses` explains why it cannot.** The simulator must then
+//!   find the mutant instead. A miss without an explanation fails. So does an explanation for a mutant that
+//!   the search *does* find at the default bounds; larger bounds may find more.
+//! - **The simulator need not find what the search has found.** With `--explorers both` it runs anyway, and
+//!   its finding is reported, but does not decide whether such a mutant passes.
 //! - **`expect` names every property that may be violated first**, because a check stops at the first violation. Each mutant is
 //!   checked on one thread, so the first violation is always the same. `simulator_expect` names those that only long runs show, such
 //!   as a failure to heal.
@@ -98,7 +100,7 @@ pub(crate) struct Grade {
     pub(crate) simulator_expect: Vec<String>,
     /// The outcome.
     pub(crate) outcome: Outcome,
-    /// Whether the outcome and all findings match the claims in the mutant's file.
+    /// Whether the outcome and the required findings match the claims in the mutant's file.
     pub(crate) passed: bool,
     /// The explorers that violated an expected property: `dfs`, `stateright`, `lasso`, `histories` or
     /// `simulator`.
@@ -160,7 +162,9 @@ impl Grade {
         let complaints: Vec<String> = match mutant.spec.expected_outcome {
             Claim::Killed => {
                 grade.outcome = outcome_of(&findings, !grade.found_by.is_empty());
-                findings.iter().filter_map(|(role, finding)| finding.mismatch(mutant, *role)).collect()
+                let search_found = search.as_ref().is_some_and(Finding::is_found);
+                let required = findings.iter().filter(|(role, _)| *role == Role::Search || !search_found);
+                required.filter_map(|(role, finding)| finding.mismatch(mutant, *role)).collect()
             }
             Claim::Equivalent => grade.set_argued_outcome(Outcome::Equivalent, &findings),
             Claim::Inapplicable => grade.set_argued_outcome(Outcome::Inapplicable, &findings),
@@ -207,5 +211,67 @@ fn outcome_of(findings: &[(Role, &Finding)], found: bool) -> Outcome {
         false if findings.iter().all(argued) => Outcome::Missed,
         false if all(Verdict::NotReached) => Outcome::NotReached,
         false => Outcome::Survived,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const EXPECTED: Option<&str> = Some("even");
+    const OTHER: Option<&str> = Some("small");
+    const NOTHING: Option<&str> = None;
+
+    /// A mutant that must violate `even`. `more` is further lines for its file.
+    fn mutant(more: &str) -> Mutant {
+        let text = format!("name = 'm'\nsource = 'Folklore'\nwhy = 'Odd.'\nexpect = ['even']\n{more}");
+        Mutant { protocol: "fake".to_owned(), spec: toml::from_str(&text).unwrap() }
+    }
+
+    /// The finding of an explorer that has `violated` this property, with the default options.
+    fn finding(mutant: &Mutant, role: Role, violated: Option<&str>) -> Finding {
+        let spec = &mutant.spec;
+        let mut finding = match role {
+            Role::Search => Finding::missed("search", spec.search_misses.as_ref(), true),
+            Role::Simulator => Finding::missed("simulator", spec.simulator_misses.as_ref(), false),
+        };
+        finding.property = violated.map(str::to_owned);
+        finding.set_verdict(&role.expected(spec));
+        finding
+    }
+
+    #[test]
+    fn the_simulator_matters_only_if_the_search_misses() {
+        let argued = "search_misses = 'No seven.'";
+        for (more, search, simulator, outcome, passed) in [
+            ("", EXPECTED, NOTHING, Outcome::Killed, true),
+            ("", EXPECTED, OTHER, Outcome::Killed, true),
+            ("simulator_misses = 'Chance.'", EXPECTED, EXPECTED, Outcome::Killed, true),
+            ("simulator_misses = 'Chance.'", NOTHING, NOTHING, Outcome::Survived, false),
+            ("", NOTHING, EXPECTED, Outcome::Killed, false),
+            (argued, NOTHING, EXPECTED, Outcome::Killed, true),
+            (argued, NOTHING, NOTHING, Outcome::Survived, false),
+            (argued, NOTHING, OTHER, Outcome::Survived, false),
+            (argued, EXPECTED, EXPECTED, Outcome::Killed, false),
+        ] {
+            let mutant = mutant(more);
+            let search = finding(&mutant, Role::Search, search);
+            let simulator = finding(&mutant, Role::Simulator, simulator);
+            let grade = Grade::of(&mutant, Some(search), Some(simulator));
+            assert_eq!((grade.outcome, grade.passed), (outcome, passed), "{more}: {grade:?}");
+        }
+    }
+
+    #[test]
+    fn without_the_search_a_miss_needs_a_reason() {
+        for (more, violated, outcome, passed) in [
+            ("", NOTHING, Outcome::Survived, false),
+            ("simulator_misses = 'Chance.'", NOTHING, Outcome::Missed, true),
+            ("simulator_expect = ['small']", OTHER, Outcome::Killed, true),
+        ] {
+            let mutant = mutant(more);
+            let grade = Grade::of(&mutant, None, Some(finding(&mutant, Role::Simulator, violated)));
+            assert_eq!((grade.outcome, grade.passed), (outcome, passed), "{more}: {grade:?}");
+        }
     }
 }

@@ -12,7 +12,7 @@ use super::super::watch::NEVER_PANICS;
 use super::finding::{Finding, Role};
 use super::spec::Mutant;
 use super::workspace_copy::{Binary, RunError, WorkspaceCopy};
-use super::{EVENTS, GRACE, SEEDS, TIMEOUT_SECONDS, parse_results};
+use super::{GRACE, TIMEOUT_SECONDS, parse_results};
 
 /// The part of the document of `simulate --json` that is read here.
 #[derive(Clone, Debug, Deserialize)]
@@ -101,12 +101,6 @@ fn interpret(mut finding: Finding, args: &MutantsArgs, mutant: &Mutant, run: &Ru
     } else {
         return finding.failed(format!("it was stopped after {} seeds", simulation.seeds));
     }
-    // A file's `simulator_misses` claim is about the default seeds and number of events, with which the
-    // simulator always gives the same result. Other settings may legitimately find more, so we don't enforce
-    // the claim for them.
-    let usual = super::super::simulate::seeds(SEEDS)
-        .is_ok_and(|usual| args.events == EVENTS && finding.seed.is_none_or(|seed| usual.contains(&seed)));
-    finding.binding = usual;
     finding.set_verdict(&Role::Simulator.expected(&mutant.spec));
     finding
 }
@@ -121,7 +115,6 @@ fn interpret_failure(mut finding: Finding, mutant: &Mutant, marked: bool, lost: 
             // since the mutant caused a panic.
             finding.reached = marked.then_some(true);
             (finding.property, finding.detail) = (Some(NEVER_PANICS.to_owned()), Some(why));
-            finding.binding = true;
             finding.set_verdict(&Role::Simulator.expected(&mutant.spec));
             finding
         }

@@ -9,8 +9,8 @@
 //! expect = ["at most one vote per term, across crashes"]  # one of these properties must be violated
 //! world = ["one-term"]                       # optional: the worlds to check, the most likely first; default: all
 //! engine = "stateright"                      # optional: the engine of the exhaustive checks; default: "builtin"
+//! search_misses = "why"                      # optional: why no world finds it; the simulator must then find it
 //! simulator_expect = ["the protocol heals once the faults end"]   # optional: also accepted from the simulator
-//! simulator_misses = "why"                   # optional: why the simulator does not find it; or `search_misses`
 //!
 //! [[edit]]                                   # several edits are planted together
 //! file = "src/core/raft/election.rs"              # relative to the root of the workspace
@@ -22,8 +22,8 @@
 //! you whether a property is missing or the worlds are too small, so add it wherever possible. It does not
 //! work in a `const fn`, and needs a block where an expression is expected: `{ @reached; true }`.
 //!
-//! Each explorer must find each mutant, or the file explains why it cannot. `expect` names every property that may be violated first.
-//! `grade.rs` defines these rules and the outcomes.
+//! The search must find each mutant, unless the file sets `search_misses`. `expect` names every property that
+//! may be violated first. `grade.rs` defines these rules and the outcomes.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -51,9 +51,10 @@ pub(crate) struct Spec {
     /// Further properties that may be violated first in a simulation, which also tests healing and much longer runs.
     #[serde(default)]
     pub(crate) simulator_expect: Vec<String>,
-    /// Why no exhaustive check finds the mutant.
+    /// Why no exhaustive check finds the mutant. The simulator then runs by default, and must find it.
     pub(crate) search_misses: Option<String>,
-    /// Why the simulator does not find the mutant.
+    /// Why the simulator does not find the mutant. This excuses a miss in a run without the search, such as
+    /// one with `--explorers simulate`. A mutant that the search kills needs no such excuse.
     pub(crate) simulator_misses: Option<String>,
     /// The worlds to run, the likeliest to kill the mutant first; all worlds of the protocol if empty.
     #[serde(default)]
