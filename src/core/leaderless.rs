@@ -23,21 +23,20 @@
 //! An older copy of a disk has the id of the original, and is not detected. Never restore one: rebuild an empty store.
 //!
 //! # Overload
-//! A member that is offered more than its links carry serves most of that capacity, and fails the rest. Once
-//! operations are slow, it limits those in flight to the number that have recently succeeded. A read is slow
-//! after a third of [`Config::timeout`], and a write after two thirds. Further operations queue at the
-//! member. If they time out there, they fail with [`Error::NoQuorum`], and have no effect. After a timeout,
-//! those that have waited long go last, so operations that are open at the same time may take effect in any
-//! order.
+//! A member that is offered more than its links carry serves most of that capacity, and fails the rest. After
+//! an operation has timed out, the member limits those in flight to the number that have recently succeeded,
+//! until a whole [`Config::timeout`] passes without another timeout. Further operations queue at the member.
+//! If they time out there, they fail with [`Error::NoQuorum`], and have no effect. Those that have waited
+//! long go last, so operations that are open at the same time may take effect in any order.
 //!
 //! These rules have limits:
 //!
-//! - Until an operation is slow, all are sent immediately. Only [`Config::max_operations`] bounds a sudden
+//! - Until an operation times out, all are sent immediately. Only [`Config::max_operations`] bounds a sudden
 //!   batch, and later operations wait behind it on the links.
 //! - A member cannot tell high latency from a long queue. Suppose that even a single read takes two fifths of
-//!   the timeout, or a single write half of it, as with fsyncs of 600 ms. Then the limit can stay below a
-//!   load that the cluster could serve, until that load falls. Raise the timeout to three times such a
-//!   duration.
+//!   the timeout, or a single write half of it, as with fsyncs of 600 ms. After one timeout, the limit can
+//!   then stay below a load that the cluster could serve, until that load falls. Raise the timeout to three
+//!   times such a duration.
 //!
 //! # Example
 //! ```

@@ -1,10 +1,10 @@
 //! Keeps a coordinator from overloading the cluster, with new operations or with retransmissions.
 //!
 //! **New operations** pass a congestion [window](crate::window). Reads and writes each have their own,
-//! because with unequal quorums a member that is down can stall one kind and not the other. The window's
-//! thresholds are made for one round trip, but a write has two, and waits for four fsyncs in a row however
-//! few writes are in flight. So as long as no write times out, we allow each phase the time of a whole
-//! request. Otherwise the window would throttle a healthy cluster with slow disks.
+//! because with unequal quorums a member that is down can stall one kind and not the other. A write has two
+//! round trips, and waits for four fsyncs in a row however few writes are in flight. So on slow disks even a
+//! healthy write takes most of its timeout, and any wait in a queue would make it fail. For that reason the
+//! window holds operations back only after one has timed out, and not already when they are slow.
 //!
 //! **Retransmissions** follow the timer in `operations.rs`. A timer cannot tell a lost message from a slow
 //! one, and duplicates of slow values make the links slower still. So we send only a small *allowance* of
@@ -62,13 +62,11 @@ impl Flow {
         if is_read { &mut self.reads } else { &mut self.writes }
     }
 
-    /// Counts the first phase of a write as a success of its own, which lets a write take four fifths of the
-    /// timeout before the window shrinks. Under overload that leaves too little margin, so after a timeout we
-    /// count only a quarter of the bytes, and a write that fills the link takes half of the timeout.
+    /// Counts the first phase of a write as a success of its own, because the window is made for requests with
+    /// one round trip. That phase carries no value, so we count only a quarter of the bytes. A write that
+    /// fills the link then takes half of the timeout.
     pub(super) const fn on_write_queried(&mut self, write: Load) {
-        let window = &mut self.writes.window;
-        let bytes = if window.has_timed_out() { write.bytes / 4 } else { write.bytes };
-        window.on_success(Load::one(bytes));
+        self.writes.window.on_success(Load::one(write.bytes / 4));
     }
 
     fn has_allowance(&self, config: &Config) -> bool {
@@ -81,7 +79,7 @@ impl Gate {
     /// Takes the next queued operation, if it may start.
     fn pop(&mut self, config: &Config) -> Option<u64> {
         let has_room =
-            !self.window.is_limiting() || self.window.has_room(self.in_flight, config.max_operations);
+            !self.window.has_timed_out() || self.window.has_room(self.in_flight, config.max_operations);
         if has_room { self.queue.pop_first().map(|(_, sequence)| sequence) } else { None }
     }
 }

@@ -92,6 +92,15 @@ fn slow_disks_do_not_throttle_a_steady_load() {
     assert_eq!(failures(&answers), 0);
 }
 
+/// Each write takes almost its whole timeout, so any wait in a queue would make it fail.
+#[test]
+fn a_load_that_times_nothing_out_is_never_queued() {
+    let conditions = Conditions { value_bytes: 5000, sync: 1200 * MILLISECOND, ..FAST };
+    let answers = Traffic::new(conditions, |_| {}).finish(Put, 30, 25 * SECOND);
+    assert!(slowest(&answers) > 4 * SECOND, "{:?}", slowest(&answers));
+    assert_eq!(failures(&answers), 0);
+}
+
 #[test]
 fn writes_without_a_quorum_do_not_hold_up_reads() {
     let mut traffic = Traffic::new(THIN, |config| {
