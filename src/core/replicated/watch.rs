@@ -38,7 +38,7 @@ pub struct Watch {
     /// When we last rejoined the cluster: we found a leader after a long time without one, or were receiving
     /// or loading a snapshot.
     returned: Option<Time>,
-    /// The first commit index that we have learned from a leader since we started or were last out of touch.
+    /// The commit index that a leader named when we started, or when we returned after being out of touch.
     /// Until we have applied it, we are catching up, and not just working through a backlog.
     missed: Option<Index>,
     /// The members whose latest reply to a heartbeat was not admitted: it came from another store or cluster.
@@ -153,7 +153,11 @@ impl Watch {
             match message {
                 Some(raft::Message::AppendEntries { commit, .. }) => {
                     self.commit = self.commit.max(*commit);
-                    self.missed.get_or_insert(self.commit);
+                    // The first appends after a partition may have waited in the connection, and name an old
+                    // commit index. So the appends that follow shortly after them count too.
+                    if self.missed.is_none() || self.has_just_returned(raft, now) {
+                        self.missed = Some(self.commit);
+                    }
                     self.is_commit_hidden = false;
                 }
                 Some(raft::Message::Heartbeat { acknowledged, .. }) => {
@@ -273,6 +277,10 @@ impl Watch {
         }
     }
 
+    fn has_just_returned<C: Payload>(&self, raft: &Raft<C>, now: Time) -> bool {
+        self.returned.is_some_and(|at| now.since(at) <= patience(raft))
+    }
+
     fn follow_goal<C: Payload>(
         &mut self,
         raft: &Raft<C>,
@@ -285,8 +293,7 @@ impl Watch {
         };
         // Trailing the commit index a little is normal under load. But if we have just rejoined and our log
         // lacks committed entries, those may be very old, so we are not current.
-        let has_just_returned = self.returned.is_some_and(|at| now.since(at) <= patience(raft));
-        let lacks_old_entries = has_just_returned && self.commit > raft.last().index;
+        let lacks_old_entries = self.has_just_returned(raft, now) && self.commit > raft.last().index;
         // A backlog of entries to apply gets a longer grace period, because it affects all nodes alike, and a
         // load balancer would drop the whole cluster. That does not hold for entries that we have not
         // received, or that were committed while we were away.

@@ -91,6 +91,38 @@ fn a_returning_node_is_unready_while_it_applies() {
     });
 }
 
+/// The first appends that the follower receives are those that have waited in the connection since the
+/// partition began. They must not make it mistake what it has missed for an ordinary backlog.
+#[test]
+fn a_node_that_returns_under_load_catches_up_first() {
+    crate::scenario(2..5).run(async |sim| {
+        let [leader, follower, _] = elected(sim, &sim.service::<Counter>(3)).await;
+        let offer_half_the_capacity = async |service: &Service<Counter>| {
+            for _ in 0..400 {
+                drop(service.write(SLOW));
+                sim.sleep(2 * SLOW_TIME).await;
+            }
+        };
+        let partition = async || {
+            sim.sleep(2 * SECOND).await;
+            sim.inject(Fault::Isolate(follower.host()));
+            sim.sleep(7 * SECOND).await;
+            let missed = health(&leader).await.commit;
+            sim.heal_all();
+            while health(&follower).await.commit < missed {
+                sim.sleep(20 * MILLISECOND).await;
+            }
+            let mut report = health(&follower).await;
+            while !report.is_ready() {
+                sim.sleep(20 * MILLISECOND).await;
+                report = health(&follower).await;
+            }
+            assert!(report.status.applied.index >= missed, "{report}");
+        };
+        super::both(sim, async || leader.call(&offer_half_the_capacity).await.unwrap(), partition).await;
+    });
+}
+
 #[test]
 fn one_node_serves_its_capacity_and_counts_the_rest() {
     scripted(async |sim| {
