@@ -150,8 +150,8 @@ impl KeyspaceNode {
     /// first waits for its turn, at most for a third of `timeout`.
     ///
     /// A write that puts more than 1 KiB also waits while its node has too many bytes in flight, so that a burst does not delay the
-    /// renewals of locks. The limit is 128 KiB, plus what the node has written in the last one or two seconds. Such a write waits for at
-    /// most four thirds of `timeout`, and is then sent anyway.
+    /// renewals of locks. The limit is a little more than the node has written in the last one or two seconds, and at least 512 KiB.
+    /// Such a write waits for at most four thirds of `timeout`, and is then sent anyway.
     #[must_use]
     pub fn with_retry_timeout(&self, timeout: Duration) -> Self {
         Self { retry_timeout: timeout, ..self.clone() }

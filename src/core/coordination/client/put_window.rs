@@ -3,8 +3,8 @@
 //! The renewals of all nodes share one log with these writes. If a burst enters the log faster than the links
 //! can replicate it, the renewals wait behind it, and locks are lost. The replica's own congestion window
 //! cannot prevent that, because it applies only once writes are slow. So a node starts with a small limit,
-//! and adds the bytes that have succeeded in the last one or two seconds. That bounds the backlog to about
-//! that time, whereas on a fast link the limit doubles in each round trip.
+//! and raises it to the bytes that have succeeded in the last one or two seconds. That bounds the backlog to
+//! about that time, whereas on a fast link the limit doubles in each round trip.
 //!
 //! Small writes, such as those that acquire and release locks, are not counted and never wait here.
 
@@ -15,8 +15,11 @@ use crate::time::Time;
 
 /// A write is large if it puts more than this many bytes. The node limits the number of smaller ones.
 const SMALL_BYTES: usize = 1 << 10;
-/// The limit of an idle node.
-const INITIAL_BYTES: usize = 128 << 10;
+/// The lowest limit. A link of 1 Mbit/s carries this in about 4 s, which a renewal can just afford to wait.
+/// We don't go lower, because writes that wait here do not time out, so an overload would last longer.
+const MIN_BYTES: usize = 512 << 10;
+/// Added to the recent successes, so that the limit also grows if a write takes longer than we count them.
+const HEADROOM_BYTES: usize = 128 << 10;
 /// Successes are counted in periods of this length.
 const PERIOD: Duration = Duration::from_secs(1);
 
@@ -48,7 +51,7 @@ impl PutWindow {
     #[must_use]
     pub fn capacity(mut self, now: Time) -> usize {
         self.advance(now);
-        INITIAL_BYTES.saturating_add(self.current).saturating_add(self.previous)
+        HEADROOM_BYTES.saturating_add(self.current).saturating_add(self.previous).max(MIN_BYTES)
     }
 
     /// Whether the newest waiting write should go first, because a write has just failed or been cancelled. In

@@ -87,7 +87,7 @@ fn a_burst_of_puts_costs_another_node_no_lock() {
     });
 }
 
-/// With the initial limit of bytes, the import would take 64 syncs.
+/// With the lowest limit of bytes, the import would take at least 16 syncs.
 #[test]
 fn the_limit_of_bytes_grows_with_the_throughput() {
     const SYNC: Duration = Duration::from_millis(100);
@@ -100,7 +100,7 @@ fn the_limit_of_bytes_grows_with_the_throughput() {
             for put in begin_puts(sim, handle, 64, 128 << 10) {
                 assert!(put.await.unwrap(), "a put has failed");
             }
-            assert!(sim.now() - began < 20 * SYNC, "{:?}", sim.now() - began);
+            assert!(sim.now() - began < 15 * SYNC, "{:?}", sim.now() - began);
         };
         node.call(import).await.unwrap();
     });
