@@ -15,6 +15,8 @@ mod crdt;
 mod dice;
 #[cfg(feature = "generators")]
 mod generator;
+#[cfg(feature = "generators")]
+mod inputs;
 #[cfg(any(feature = "commit-generated", feature = "saga-generated"))]
 mod on_raft;
 #[cfg(feature = "replicated-generated")]
@@ -25,6 +27,9 @@ mod resilience;
 mod saga;
 
 use quorate_check::check::Protocol;
+
+#[cfg(feature = "generators")]
+pub use self::inputs::recorded_inputs;
 
 /// The generated runs of each family whose feature is enabled. These protocols have a simulation, and no worlds.
 #[must_use]

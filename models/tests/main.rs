@@ -14,6 +14,7 @@ mod entry_points;
 mod examples;
 mod first;
 mod generated;
+mod generated_inputs;
 mod history;
 mod liveness;
 mod measure;
