@@ -6,8 +6,8 @@
 // | orchestrator | `orchestrator.rs` | `orchestration.rs`, `host.rs` |
 // | service | `service.rs` | |
 // | choreography | `choreography.rs` | `participant.rs` |
-// | engine | `commands.rs`, `retention.rs`, `clocks.rs`, `lanes.rs`, `records.rs`, `functions.rs` | `reference.rs`, `store.rs`, `plans.rs`, `fixture.rs` |
-// | disaster recovery | `holds.rs`, `disasters.rs` | `shop.rs` |
+// | engine | `commands.rs`, `retention.rs`, `clocks.rs`, `lanes.rs`, `overload.rs`, `records.rs`, `functions.rs` | `reference.rs`, `store.rs`, `plans.rs`, `fixture.rs` |
+// | disaster recovery | `holds.rs`, `disasters.rs`, `founding.rs` | `shop.rs` |
 // | gateway | `gateway.rs`, `handovers.rs`, `survival.rs`, `origins.rs` | `callers.rs`, `succession.rs`, `group.rs` |
 
 mod callers;
@@ -17,6 +17,7 @@ mod commands;
 mod definitions;
 mod disasters;
 mod fixture;
+mod founding;
 mod functions;
 mod gateway;
 mod graphs;
@@ -28,6 +29,7 @@ mod lanes;
 mod orchestration;
 mod orchestrator;
 mod origins;
+mod overload;
 mod participant;
 mod plans;
 mod records;
@@ -50,10 +52,12 @@ pub(super) const GENERATORS: &[Generator] = &[
     retention::GENERATOR,
     clocks::GENERATOR,
     lanes::GENERATOR,
+    overload::GENERATOR,
     records::GENERATOR,
     functions::GENERATOR,
     holds::GENERATOR,
     disasters::GENERATOR,
+    founding::GENERATOR,
     handovers::GENERATOR,
     survival::GENERATOR,
     origins::GENERATOR,

@@ -51,7 +51,7 @@ pub(super) fn for_engine(now: Time, command: Command) -> Request {
 }
 
 fn is_moving(saga: &Workflow) -> bool {
-    saga.ended_at.is_none() && saga.progress.stuck.is_empty()
+    matches!(saga.status(true), Status::Running | Status::Compensating)
 }
 
 impl Application<Gateway> for Callers {
@@ -147,6 +147,7 @@ impl Callers {
                 | Command::StartWithItems { key, .. }
                 | Command::Cancel { key, .. }
                 | Command::Signal { key, .. }
+                | Command::Resolve { key, .. }
                 | Command::Get { key, .. }) = &open.command
                 else {
                     panic!("{reply:?}")
@@ -159,7 +160,10 @@ impl Callers {
             workflow::Notice::Refused { id, reason } => {
                 let command = self.close(me, *id).command;
                 // The generators of the engine judge when it refuses these.
-                if matches!(command, Command::Cancel { .. } | Command::Signal { .. }) {
+                if matches!(
+                    command,
+                    Command::Cancel { .. } | Command::Signal { .. } | Command::Resolve { .. }
+                ) {
                     return;
                 }
                 let is_start = matches!(command, Command::Start { .. } | Command::StartWithItems { .. });

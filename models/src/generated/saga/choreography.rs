@@ -15,7 +15,7 @@ use quorate::time::Delay;
 
 use super::fixture::SECOND;
 use super::graphs::{Graph, NODES, step_id};
-use super::host::{Host, Outputs};
+use super::host::{Host, Outputs, UNREADABLE};
 use super::participant::{Machine, View};
 use crate::generated::dice::Dice;
 use crate::generated::generator::{Generator, Run};
@@ -80,7 +80,9 @@ fn simulate(run: &mut Run) {
     config.max_input_bytes = 2;
     let host = |me| {
         let member = Member { me, config: config.clone().into() };
-        (me, Host::new(member, |notice| matches!(notice, Notice::Rejected { .. })))
+        let mut host = Host::<Machine>::new(member, |notice| matches!(notice, Notice::Rejected { .. }));
+        host.can_encode = |message| !matches!(message, Message::Event(event) if event.input == UNREADABLE);
+        (me, host)
     };
     let mut world = World {
         hosts: NODES.map(host).into(),
@@ -150,6 +152,7 @@ impl World<'_> {
             0..6 => {
                 let Graph { id: definition, version, .. } = self.graphs[self.random.index(3)];
                 let input = vec![7; self.random.pick(&[0, 2, 2, 2, 2, 3])];
+                let input = if self.random.one_in(12) { UNREADABLE.into() } else { input };
                 Request::Begin { id: ID, saga, definition, version, input }
             }
             6..8 => Request::Cancel { id: ID, saga },

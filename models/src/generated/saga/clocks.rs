@@ -25,6 +25,7 @@ enum Wait {
     Signal,
     Deadline,
     Backoff,
+    Pause,
     Rate,
 }
 
@@ -35,7 +36,8 @@ struct Episode {
 
 fn run(run: &mut Run) {
     let random = &mut run.dice();
-    for wait in [Wait::Sleep, Wait::Signal, Wait::Deadline, Wait::Backoff, Wait::Rate].repeat(4) {
+    for wait in [Wait::Sleep, Wait::Signal, Wait::Deadline, Wait::Backoff, Wait::Pause, Wait::Rate].repeat(4)
+    {
         run.count_events(1);
         judge(wait, random);
     }
@@ -48,7 +50,7 @@ fn plan(wait: Wait) -> Plan {
     match wait {
         Wait::Sleep => step.work = Work::Sleep(LENGTH),
         Wait::Signal => step.work = Work::Signal(LENGTH),
-        Wait::Backoff => {
+        Wait::Backoff | Wait::Pause => {
             step.policy.backoff = LENGTH;
             step.policy.max_backoff = LENGTH;
         }
@@ -67,7 +69,12 @@ fn judge(wait: Wait, random: &mut Dice) {
     episode.fixture.send(START, start("order", 0));
     if wait != Wait::Deadline {
         for call in calls_in(episode.pass(PRELUDE)) {
-            episode.fixture.send(episode.clock, call.answer(Returned::Failed("no route".into())));
+            let returned = if wait == Wait::Pause {
+                Returned::NotYet(LENGTH)
+            } else {
+                Returned::Failed("no route".into())
+            };
+            episode.fixture.send(episode.clock, call.answer(returned));
         }
     }
     let before = STRIDE * random.pick(&[0, 3, 9]);
@@ -95,6 +102,7 @@ fn judge(wait: Wait, random: &mut Dice) {
         Wait::Backoff if back.is_zero() => (LENGTH / 2 - before, rest),
         // A backoff is only a courtesy, so one that seems too long is dropped.
         Wait::Backoff => (Duration::ZERO, LENGTH + MINUTE),
+        Wait::Pause if back > MINUTE => (Duration::ZERO, LENGTH + MINUTE),
         _ if back <= MINUTE => (rest + back, rest + back),
         _ if back >= 30 * MINUTE => (LENGTH, LENGTH),
         _ => (rest, 2 * (LENGTH + MINUTE)),

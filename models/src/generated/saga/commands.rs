@@ -1,15 +1,21 @@
 //! Every command and every answer in any order, while time passes and restarts change the plans and the limits.
+//!
+//! In some runs, disaster recoveries hold all open sagas.
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate::id::{ClusterId, RequestId};
-use quorate::saga::workflow::{Call, Command, Config, Filter, MAX_KEY_BYTES, Remedy, Returned, Work};
-use quorate::saga::{SagaId, Version};
+use quorate::saga::workflow::{
+    Call, Command, Config, Filter, HoldAction, MAX_KEY_BYTES, Remedy, Returned, Work,
+};
+use quorate::saga::{Action, SagaId, Version};
 
 use super::fixture::{Fixture, SECOND};
+use super::holds::reconcile;
 use super::plans::{Draft, STEP_NAMES, TRUE_RESULTS};
-use super::reference::Step;
+use super::reference::{Poll, Step};
 use super::store::Store;
 use crate::generated::dice::Dice;
 use crate::generated::generator::{Generator, Run};
@@ -19,19 +25,24 @@ const KEYS: usize = 12;
 const MOVES: usize = 300;
 
 pub(super) const GENERATOR: Generator =
-    Generator { claim: "an engine agrees with its reference", must_reach: &[ARCHIVED], run };
+    Generator { claim: "an engine agrees with its reference", must_reach: &[ARCHIVED, WOKEN], run };
 
 const ARCHIVED: &str = "an engine archives a saga";
+const WOKEN: &str = "a running call is woken";
 
 fn run(run: &mut Run) {
-    for _ in 0..3 {
-        let mut world = World::new(run.dice());
+    for has_disasters in [false, true].repeat(3) {
+        let mut world = World::new(run.dice(), has_disasters);
         world.restart(0);
         for _ in 0..MOVES {
             run.count_events(1);
             world.next_move();
             if world.fixture.engine.archive_bytes() > 0 {
                 run.reach(ARCHIVED);
+            }
+            let mut steps = world.store.sagas.values().flat_map(|saga| &saga.steps);
+            if steps.any(|step| step.poll == Poll::Woken && step.seen.running.is_some()) {
+                run.reach(WOKEN);
             }
         }
         world.heal();
@@ -45,11 +56,14 @@ struct World {
     store: Store,
     /// One in this many calls does not succeed.
     failure_period: u32,
+    /// One in this many calls answers "not yet".
+    poll_period: u32,
+    has_disasters: bool,
     answered: Vec<Call>,
 }
 
 impl World {
-    fn new(mut random: Dice) -> Self {
+    fn new(mut random: Dice, has_disasters: bool) -> Self {
         let mut config = Config::new(ClusterId(1), Vec::new(), 0);
         config.retention = SECOND * random.pick(&[2, 4, 9]);
         config.max_saga_bytes = random.pick(&[6, 1000, 1000]);
@@ -59,6 +73,8 @@ impl World {
             fixture: Fixture::new(&config),
             store: Store::new(config),
             failure_period: random.pick(&[2, 2, 5]),
+            poll_period: random.pick(&[3, 6, 20]),
+            has_disasters,
             answered: Vec::new(),
             random,
         }
@@ -70,6 +86,11 @@ impl World {
             let lost_records = self.random.index(records_of_move + 1);
             self.restart(lost_records);
         } else if self.random.one_in(if self.store.run.is_drained { 3 } else { 60 }) {
+            self.restart(0);
+        } else if self.has_disasters && self.random.one_in(40) {
+            let backup = self.fixture.backup(&self.store.config, 0);
+            self.fixture = Fixture::recovered(backup, &mut self.store.config);
+            self.store.hold_all();
             self.restart(0);
         } else if self.random.one_in(14) {
             self.pass_second();
@@ -96,6 +117,7 @@ impl World {
     fn heal(&mut self) {
         self.deploy(self.drafts.to_vec(), 0);
         self.send(Command::Tick);
+        self.send(reconcile(HoldAction::ReleaseUpTo(SagaId(u64::MAX))));
         for _ in 0..200 {
             while let Some(open) = self.store.run.calls.first() {
                 self.send(open.call.answer(Returned::Done([].into())));
@@ -160,7 +182,30 @@ impl World {
             self.send(Command::Tick);
         }
         let command = self.command().unwrap_or_else(|| self.start());
+        let polled = self.store.run.calls.iter().map(|open| &open.call).find(|call| {
+            matches!(command, Command::Answer { saga, step, number, returned: Returned::NotYet(_) }
+                if (saga, step, number) == (call.saga.id, call.step, call.number))
+        });
+        let polled = polled.cloned();
         self.send(command);
+        if let Some(call) = polled.filter(|_| self.random.one_in(3)) {
+            self.tear_pause(&call);
+        }
+    }
+
+    /// A pause takes several entries. A crash between them must cost no more than a crash during the call.
+    fn tear_pause(&mut self, call: &Call) {
+        let torn = self.fixture.torn(&self.store.config, &mut self.random);
+        let Some(saga) = torn.engine.sagas().find(|saga| saga.id == call.saga.id) else { return };
+        let at = usize::from(call.step.0);
+        if saga.progress.cause.is_none() {
+            assert!(saga.steps[at].may_have_effect, "a poll may have had an effect: {saga:?}");
+        }
+        if call.action == Action::Undo || !self.store.sagas[&saga.id].steps[at].defined.is_at_most_once {
+            let failures = saga.progress.failed_attempts.get(call.step);
+            assert!(failures <= call.saga.progress.failed_attempts.get(call.step), "{saga:?}");
+            assert!(saga.steps[at].restarts <= call.saga.steps[at].restarts + 1, "{saga:?}");
+        }
     }
 
     fn send(&mut self, command: Command) {
@@ -175,7 +220,7 @@ impl World {
 
     /// `None` stands for a start.
     fn command(&mut self) -> Option<Command> {
-        Some(match self.random.index(100) {
+        Some(match self.random.index(if self.has_disasters { 170 } else { 112 }) {
             0..42 => {
                 let call = self.random.try_pick(&self.store.run.calls)?.call;
                 self.answered.push(call.clone());
@@ -219,14 +264,44 @@ impl World {
                 let limit = SECOND * self.random.pick(&[0, 0, 1]);
                 self.random.pick(&[Command::Drain, Command::DrainWithin(limit), Command::DrainWithin(limit)])
             }
-            _ => return None,
+            85..100 => return None,
+            100..111 => self.wake()?,
+            111..125 => self.hold_action(),
+            _ => {
+                let (key, step) = self.target(Filter::NeedsOperator, |_| true)?;
+                let done = Remedy::Done(self.value());
+                let remedy = self.random.pick(&[done.clone(), done, Remedy::Undone]);
+                Command::Resolve { id: ID, key, step, remedy, unfit: Vec::new() }
+            }
+        })
+    }
+
+    fn wake(&mut self) -> Option<Command> {
+        let is_waiting = |step: &Step| step.seen.running.is_some() || step.backoff.1.0 > 0;
+        let (key, step) = self.target(Filter::Open, is_waiting)?;
+        Some(Command::wake(ID, key, &step))
+    }
+
+    fn hold_action(&mut self) -> Command {
+        let key = self.target(Filter::NeedsOperator, |_| true).map_or_else(|| self.key(), |(key, _)| key);
+        reconcile(match self.random.index(8) {
+            0..3 => HoldAction::Cancel(key),
+            3..6 => HoldAction::Release(key),
+            6 => HoldAction::ReleaseUpTo(SagaId(self.store.last_id.saturating_sub(self.random.below(8)))),
+            _ => HoldAction::Lift,
         })
     }
 
     fn start(&mut self) -> Command {
         let draft = self.random.pick(&self.drafts);
         let with_items = draft.steps.iter().filter(|step| step.items.is_some());
-        let items = with_items.map(|_| self.random.pick(&[0, 1, 2, 3])).collect();
+        let mut items: Vec<_> = with_items.map(|_| self.random.pick(&[0, 1, 2, 3])).collect();
+        match (self.random.index(40), items.first_mut()) {
+            (0, _) => items.push(1),
+            (1, _) => _ = items.pop(),
+            (2, Some(count)) => *count = self.random.pick(&[65, u32::MAX]),
+            _ => {}
+        }
         let odd_key =
             self.random.one_in(25).then(|| self.random.pick(&[0, MAX_KEY_BYTES, MAX_KEY_BYTES + 1]));
         let key = odd_key.map_or_else(|| self.key(), |bytes| "k".repeat(bytes).into());
@@ -251,6 +326,9 @@ impl World {
     }
 
     fn returned(&mut self) -> Returned {
+        if self.random.one_in(self.poll_period) {
+            return Returned::NotYet(self.random.pick(&[Duration::ZERO, SECOND, 3 * SECOND, Duration::MAX]));
+        }
         if !self.random.one_in(self.failure_period) {
             return Returned::Done(self.value());
         }

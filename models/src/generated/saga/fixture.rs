@@ -13,6 +13,9 @@ use quorate::saga::workflow::{
 use quorate::testing::DiskOf;
 use quorate::time::Time;
 
+use crate::generated::dice::Dice;
+use crate::generated::inputs::record;
+
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 pub(super) const START: WallTime = WallTime(1 << 60);
 
@@ -64,6 +67,7 @@ impl Fixture {
     }
 
     pub(super) fn send(&mut self, now: WallTime, command: Command) -> Vec<Notice> {
+        record_command(&command);
         self.host.write();
         self.host.now = now;
         self.engine.step(Input::Request(Request { now, command }), &mut self.host);
@@ -111,6 +115,16 @@ impl Fixture {
         self.host.records.iter().skip_while(|record| !is_block(record)).count()
     }
 
+    /// A copy that has crashed after any entry of the last step, even within a record, and has resumed.
+    pub(super) fn torn(&self, config: &Config, random: &mut Dice) -> Self {
+        let mut torn = self.clone();
+        torn.host.records = self.host.records.iter().flat_map(Record::split).collect();
+        torn.restart(config, random.index(torn.records().len() + 1));
+        torn.send(self.host.now, Command::Tick);
+        torn.engine.check().unwrap();
+        torn
+    }
+
     pub(super) fn restart(&mut self, config: &Config, lost_records: usize) {
         self.engine.check().unwrap();
         self.host.records.truncate(self.host.records.len() - lost_records);
@@ -139,6 +153,17 @@ pub(super) fn calls_in(notices: Vec<Notice>) -> Vec<Call> {
         .into_iter()
         .filter_map(|notice| if let Notice::Call(call) = notice { Some(call) } else { None })
         .collect()
+}
+
+fn record_command(command: &Command) {
+    record(command);
+    match command {
+        Command::Answer { returned, .. } => record(returned),
+        Command::Resolve { remedy, .. } => record(remedy),
+        Command::List { filter, .. } => record(filter),
+        Command::Reconcile { action, .. } => record(action),
+        _ => {}
+    }
 }
 
 fn member(config: &Config) -> Member {

@@ -1,6 +1,6 @@
 //! Hand-overs at any time, while forwarded requests and their replies are lost, repeated, or later than any timeout and retention.
 //!
-//! The faulty run draws all dimensions together: the options of the plan, new options at each start, upgrades, cancellations and signals.
+//! The faulty run draws all dimensions together: the options of the plan, new options at each start, upgrades, and most commands and answers.
 
 use std::collections::BTreeSet;
 use std::mem::take;
@@ -12,7 +12,7 @@ use quorate::internal::gateway::{Config, Fallback, Gateway, Message, Request, Su
 use quorate::on_raft::Member;
 use quorate::raft;
 use quorate::saga::workflow::{
-    self, CallRate, Command, Engine, Filter, ItemOrder, Plan, PlanStep, Returned, Work,
+    self, CallRate, Command, Engine, Filter, ItemOrder, Plan, PlanStep, Remedy, Returned, Work,
 };
 use quorate::saga::{Kind, SagaId, StepId, Version};
 use quorate::testing::{Cluster, Envelope, Node, Random};
@@ -326,22 +326,35 @@ impl World {
         let running = &mut self.group.application.running;
         self.random.shuffle(running);
         let Some((node, call)) = running.pop() else { return };
-        let fails = call.step != SINGLE && self.random.one_in(2);
-        let returned =
-            if fails { Returned::Failed("é".repeat(200).into()) } else { Returned::Done([].into()) };
+        let reason = "é".repeat(200).into();
+        let is_faulty = !self.group.application.is_calm;
+        let returned = match self.random.index(24) {
+            0 if is_faulty => Returned::Unstorable(reason),
+            1 if is_faulty => Returned::Unreadable { reason, has_begun: true },
+            2 if is_faulty => Returned::Mistaken(reason),
+            3 if is_faulty => Returned::NotYet(TICK),
+            0..6 if call.step != SINGLE => Returned::NotYet(TICK * self.random.pick(&[0, 2])),
+            6..15 if call.step != SINGLE => Returned::Failed(reason),
+            _ => Returned::Done([].into()),
+        };
         self.group.request(node, for_engine(self.group.now, call.answer(returned)));
     }
 
     fn submit_any(&mut self, node: NodeId) {
         let id = self.next_id();
         let known: Vec<_> = self.group.application.sagas.keys().collect();
-        let kinds = if self.group.application.is_calm { 4 } else { 7 };
+        let kinds = if self.group.application.is_calm { 4 } else { 10 };
         let command = match (self.random.index(kinds), self.random.try_pick(&known)) {
             (0, Some(start)) => Command::Get { id, key: start.0.to_string().into() },
             (4, Some(start)) => Command::Cancel { id, key: start.0.to_string().into() },
             (5, Some(start)) => {
                 let key = start.0.to_string().into();
                 Command::Signal { id, key, step: "ship".into(), value: [1].into(), unfit: Vec::new() }
+            }
+            (6, Some(start)) => Command::wake(id, start.0.to_string().into(), "reserve"),
+            (7, Some(start)) => {
+                let key = start.0.to_string().into();
+                Command::Resolve { id, key, step: "check".into(), remedy: Remedy::Retry, unfit: Vec::new() }
             }
             (1, _) => {
                 let after = SagaId(self.random.pick(&[0, 1, 3]));

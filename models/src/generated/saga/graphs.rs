@@ -11,6 +11,7 @@ use quorate::time::Delay;
 
 use super::fixture::SECOND;
 use crate::generated::dice::Dice;
+use crate::generated::inputs::record;
 
 pub(super) const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
@@ -72,6 +73,7 @@ impl Graph {
 pub(super) fn graph_of(steps: &[Step]) -> StepGraph {
     let mut graph = StepGraph::new();
     for step in steps {
+        record(&step.policy.on_unknown_outcome);
         graph.add_step(step.clone());
     }
     graph

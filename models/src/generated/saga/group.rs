@@ -15,10 +15,13 @@ use quorate::saga::workflow::{self, Call, Command, Engine, Plan, PlanStep, Retur
 use quorate::saga::{Kind, SagaId, Version};
 use quorate::testing::{Application, Cluster, Node, Random};
 use quorate::time::Delay;
+use quorate::wire::Encoding;
 
 use super::callers::{for_engine, stamped};
 use super::fixture::config_of;
+use super::gateway::is_forwarding;
 use super::graphs::NODES;
+use crate::generated::inputs::record;
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) const DRAIN_TIME: Duration = Duration::from_secs(5);
@@ -48,7 +51,9 @@ impl Application<Gateway> for Inbox {
             assert!(self.outcomes.insert(*id, outcome).is_none(), "{id} must have one reply");
         };
         match notice {
-            Notice::ClockWanted => return Some(Request::Clock(stamped(node.now, Command::Tick).now)),
+            Notice::ClockWanted => {
+                return Some(Request::Clock(stamped(node.now, Command::Tick).now)).inspect(record);
+            }
             Notice::Replica(Inner(Reply::TimeWanted)) => return Some(for_engine(node.now, Command::Tick)),
             Notice::Replica(Inner(Reply::Call(call))) => self.calls.push((node.id(), call.clone())),
             Notice::Replica(Done { id }) if id.0 > 0 => self.orders.push((*id, Ok(()))),
@@ -59,7 +64,10 @@ impl Application<Gateway> for Inbox {
                 | Reply::Refused { id, .. }
                 | Reply::Listed { id, .. }),
             ) => close(id, Ok(reply.clone())),
-            Notice::Failed { id, failure } => close(id, Err(*failure)),
+            Notice::Failed { id, failure } => {
+                record(failure);
+                close(id, Err(*failure));
+            }
             Notice::WaitEnded { id, saga } => {
                 self.ended_waits.push((node.id(), *id, saga.as_ref().map(|saga| saga.status(true))));
             }
@@ -121,6 +129,34 @@ impl Group {
         group
     }
 
+    /// A group of other nodes, which continues the time and the request ids of this one.
+    pub(super) fn successor(&self, nodes: impl Iterator<Item = Node<Gateway>>) -> Self {
+        let mut cluster = Cluster::with_application(Random::Seeded(2), Inbox::default());
+        cluster.now = self.cluster.now;
+        for mut node in nodes {
+            node.recovers_each_prefix = false;
+            cluster.add_node(node);
+        }
+        Self { cluster, last_id: self.last_id }
+    }
+
+    pub(super) fn request(&mut self, node: NodeId, request: Request) {
+        record(&request);
+        self.cluster.request(node, request);
+    }
+
+    /// Submits a command and returns its reply. Messages are encoded, so that they lose the fields that serde skips.
+    pub(super) fn ask(&mut self, node: NodeId, command: Command) -> workflow::Notice {
+        let id = self.submit(node, command);
+        while !self.cluster.network.is_empty() {
+            for (.., message) in self.cluster.network.iter_mut().filter(|(.., it)| is_forwarding(it)) {
+                *message = Encoding::decode(&Encoding::Postcard.encode(message).unwrap()).unwrap();
+            }
+            self.cluster.deliver_round();
+        }
+        self.outcome(id).expect("the request is answered").expect("the request reaches the engine")
+    }
+
     pub(super) fn leader(&self) -> NodeId {
         self.cluster.find(|gateway| gateway.replica().raft().is_leader()).expect("the group has a leader")
     }
@@ -180,7 +216,7 @@ impl Group {
     /// Asks Raft itself for a transfer, which does not wait for any call.
     pub(super) fn depose(&mut self, to: NodeId) {
         let request = on_raft::Request::TransferLeadership { id: RequestId(0), to };
-        self.cluster.request(self.leader(), Request::Replica(request));
+        self.request(self.leader(), Request::Replica(request));
     }
 
     pub(super) fn restart(&mut self, node: NodeId) {
@@ -195,7 +231,7 @@ impl Group {
 
     pub(super) fn order(&mut self, node: NodeId, to: NodeId) -> RequestId {
         let id = self.next_id();
-        self.cluster.request(node, Request::HandOver { id, to });
+        self.request(node, Request::HandOver { id, to });
         id
     }
 
@@ -208,7 +244,8 @@ impl Group {
     ) -> RequestId {
         let id = command.id().unwrap();
         let request = stamped(self.cluster.now, command);
-        self.cluster.request(node, Request::Submit(Submission { request, awaits, fallback }));
+        record(&fallback);
+        self.request(node, Request::Submit(Submission { request, awaits, fallback }));
         id
     }
 
@@ -242,7 +279,7 @@ impl Group {
     }
 
     pub(super) fn answer(&mut self, call: &Call, returned: Returned) {
-        self.cluster.request(self.leader(), for_engine(self.cluster.now, call.answer(returned)));
+        self.request(self.leader(), for_engine(self.cluster.now, call.answer(returned)));
     }
 
     /// Takes the calls that the present leader has made.

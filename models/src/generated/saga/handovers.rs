@@ -48,6 +48,8 @@ struct World {
     running: BTreeMap<SagaId, Call>,
     /// Whether the service of each plan is down.
     is_down: [bool; PLANS.len()],
+    /// Whether most calls of a service that is down answer "not yet", which is no reason to yield.
+    polls: bool,
     outages: Outages,
     orders: BTreeMap<RequestId, Order>,
     last_yields: BTreeMap<NodeId, Time>,
@@ -76,6 +78,7 @@ fn run(run: &mut Run) {
     let mut world = World {
         group: Group::new(&|_, config| config.may_yield = may_yield),
         is_down: [true, random.one_in(2), random.one_in(3)],
+        polls: random.one_in(4),
         random,
         may_yield,
         leader: NODES[0],
@@ -204,7 +207,10 @@ impl World {
 
     fn answer(&mut self, id: SagaId) {
         let saga = &self.sagas[&id];
-        let returned = if self.is_down[saga.plan] {
+        let polls = self.polls && saga.plan != SINGLE && !self.random.one_in(3);
+        let returned = if self.is_down[saga.plan] && polls {
+            Returned::NotYet(Duration::ZERO)
+        } else if self.is_down[saga.plan] {
             let is_neutral = !saga.is_cancelled && self.random.one_in(20);
             if is_neutral { Returned::NotBegun("no thread".into()) } else { failed() }
         } else if saga.plan == SINGLE && self.random.one_in(2) {
@@ -227,6 +233,11 @@ impl World {
                 self.outages.note_failure(callee, id, self.group.cluster.now);
                 saga.failures += u16::from(is_current);
                 saga.plan == SINGLE
+            }
+            Returned::NotYet(_) => {
+                self.outages.note_poll(callee, id, runs_single_call);
+                saga.failures = 0;
+                false
             }
             _ => {
                 self.reached.extend(self.outages.note_success(callee, runs_single_call).then_some(RECOVERED));

@@ -8,8 +8,8 @@ use quorate::id::RequestId;
 use quorate::internal::gateway::Message;
 use quorate::on_raft::Replicated;
 use quorate::saga::workflow::{
-    Call, Command, Config, Engine, HoldAction, Notice, Refusal, Remedy, Returned, Status, WallTime, Work,
-    Workflow,
+    Call, Command, Config, Engine, HoldAction, Notice, PlanStep, Refusal, Remedy, Returned, Status, WallTime,
+    Work, Workflow,
 };
 use quorate::saga::{Action, Cause, Kind, SagaId, StepId, StepSet, Version};
 use quorate::wire::Encoding;
@@ -118,6 +118,7 @@ impl World<'_> {
             let command = match (self.random.index(8), self.random.take(&mut self.calls)) {
                 (0, _) => Command::Cancel { id: ID, key: KEY.into() },
                 (1, Some(call)) => call.answer(Returned::Failed("no route".into())),
+                (2, Some(call)) => call.answer(Returned::NotYet(SECOND)),
                 (3.., Some(call)) => call.answer(Returned::Done(value)),
                 _ => Command::Signal { id: ID, key: KEY.into(), step, value, unfit: Vec::new() },
             };
@@ -230,6 +231,9 @@ impl World<'_> {
                     assert!(!after.effects().contains(step));
                     self.run.reach(FINDS_UNDO);
                 }
+                let mut lost = before.effects().difference(after.effects()).iter();
+                let lacks_undo = |other| self.defined(before, other).lacks_undo;
+                assert!(lost.all(|other| other == step || lacks_undo(other)), "another undo was passed over");
                 self.undone.insert(step);
             }
             Remedy::WithoutEffect => {
@@ -238,6 +242,11 @@ impl World<'_> {
             }
             other => assert_eq!(*other, Remedy::GiveUp, "a held saga must not be retried"),
         }
+    }
+
+    fn defined(&self, saga: &Workflow, step: StepId) -> &PlanStep {
+        let name = saga.outline.steps[usize::from(step.0)].split('[').next();
+        self.draft.steps.iter().find(|defined| name == Some(&defined.name)).expect("the step is in the plan")
     }
 
     fn pivot(&self, saga: &Workflow) -> Option<StepId> {
@@ -282,13 +291,8 @@ impl World<'_> {
 
     fn assert_no_effect_is_forgotten(&self, saga: &Workflow) {
         for step in saga.effects().iter().filter(|_| saga.status(true) == Status::Compensated) {
-            let name = &saga.outline.steps[usize::from(step.0)];
-            let defined =
-                self.draft.steps.iter().find(|defined| name.split('[').next() == Some(&defined.name));
-            assert!(
-                defined.is_some_and(|it| it.lacks_undo && it.work == Work::Call),
-                "{name} was not undone"
-            );
+            let defined = self.defined(saga, step);
+            assert!(defined.lacks_undo && defined.work == Work::Call, "{} was not undone", defined.name);
         }
     }
 }

@@ -4,13 +4,19 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use quorate::id::NodeId;
-use quorate::machine::{Effect, Input, InputOf, RecordOf, Release};
+use quorate::machine::{Context, Effect, EffectOf, Input, InputOf, RecordOf, Release};
 use quorate::testing::{DiskOf, Testable};
 use quorate::time::{Delay, Time};
+
+use crate::generated::inputs::record;
+
+/// An input that the encoding of a host does not read back as written.
+pub(super) const UNREADABLE: [u8; 1] = [0xff];
 
 pub(super) struct Host<M: Testable> {
     pub(super) machine: M,
     pub(super) timers: BTreeMap<M::Timer, Delay>,
+    pub(super) can_encode: fn(&M::Message) -> bool,
     disk: DiskOf<M>,
     /// Whether a notice may leave before the records of its step are durable.
     is_immediate: fn(&M::Notice) -> bool,
@@ -24,11 +30,11 @@ pub(super) struct Outputs<M: Testable> {
     pub(super) is_cut: bool,
 }
 
-impl<M: Testable + Clone> Host<M> {
+impl<M: Testable> Host<M> {
     pub(super) fn new(config: M::Config, is_immediate: fn(&M::Notice) -> bool) -> Self {
         let disk = DiskOf::<M>::default();
         let machine = M::recover(config, &disk, 0).expect("the configuration is valid");
-        Self { machine, timers: BTreeMap::new(), disk, is_immediate }
+        Self { machine, timers: BTreeMap::new(), can_encode: |_| true, disk, is_immediate }
     }
 
     pub(super) fn restart(&mut self, config: M::Config) -> Outputs<M> {
@@ -43,11 +49,15 @@ impl<M: Testable + Clone> Host<M> {
 
     /// Carries out only the first effects of a step. If that cuts the step, a restart must follow.
     pub(super) fn step_until(&mut self, input: InputOf<M>, max_effects: usize) -> Outputs<M> {
-        if let Input::Timer(timer) = &input {
-            self.timers.remove(timer);
+        match &input {
+            Input::Timer(timer) => _ = self.timers.remove(timer),
+            Input::Request(request) => record(request),
+            Input::Message { message, .. } => record(message),
+            _ => {}
         }
-        let (next, effects) = self.machine.stepped(input, Time::ZERO, &[]);
-        self.machine = next;
+        let mut cx = Effects { effects: Vec::new(), can_encode: self.can_encode };
+        self.machine.step(input, &mut cx);
+        let effects = cx.effects;
         let is_cut = effects.len() > max_effects;
         let mut outputs = Outputs { sent: Vec::new(), notices: Vec::new(), records: Vec::new(), is_cut };
         for effect in effects.into_iter().take(max_effects) {
@@ -63,6 +73,7 @@ impl<M: Testable + Clone> Host<M> {
                 Effect::Notify { notice, release } => {
                     let is_immediate = (self.is_immediate)(&notice);
                     assert_eq!(release == Release::Immediate, is_immediate, "the release of {notice:?}");
+                    record(&notice);
                     outputs.notices.push(notice);
                 }
                 Effect::SetTimer { timer, after } => _ = self.timers.insert(timer, after),
@@ -75,6 +86,29 @@ impl<M: Testable + Clone> Host<M> {
 
     pub(super) fn assert_durable(&self) {
         assert_eq!(self.machine.check_durable_state(&self.disk), Ok(()), "the disk must hold the state");
+    }
+}
+
+struct Effects<M: Testable> {
+    effects: Vec<EffectOf<M>>,
+    can_encode: fn(&M::Message) -> bool,
+}
+
+impl<M: Testable> Context<M> for Effects<M> {
+    fn now(&self) -> Time {
+        Time::ZERO
+    }
+
+    fn choose(&mut self, _: u32) -> u32 {
+        0
+    }
+
+    fn emit(&mut self, effect: EffectOf<M>) {
+        self.effects.push(effect);
+    }
+
+    fn can_encode(&self, message: &dyn Fn() -> M::Message) -> bool {
+        (self.can_encode)(&message())
     }
 }
 

@@ -12,6 +12,7 @@ use quorate::saga::{
 use quorate::time::Delay;
 
 use super::graphs::{Graph, NODES, backoff, step_id};
+use super::host::UNREADABLE;
 
 pub(super) const ME: NodeId = NODES[0];
 
@@ -201,6 +202,8 @@ impl Reference {
             return Err(Refusal::IdTooLow);
         } else if input.len() > self.max_input_bytes {
             return Err(Refusal::TooLarge { limit: self.max_input_bytes });
+        } else if input == UNREADABLE {
+            return Err(Refusal::Unreadable);
         } else if self.sagas.len() == self.max_sagas {
             return Err(Refusal::Full);
         }

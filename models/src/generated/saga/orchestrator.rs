@@ -9,10 +9,11 @@ use quorate::saga::{
 };
 
 use super::graphs::{Graph, NODES, step_id};
-use super::host::{Host, Outputs, assert_same};
+use super::host::{Host, Outputs, UNREADABLE, assert_same};
 use super::orchestration::{ME, Reference};
 use crate::generated::dice::Dice;
 use crate::generated::generator::{Generator, Run};
+use crate::generated::inputs::record;
 
 pub(super) const GENERATOR: Generator = Generator {
     claim: "an orchestrator agrees with its reference",
@@ -74,6 +75,7 @@ fn simulate(run: &mut Run) {
         random,
         run,
     };
+    world.host.can_encode = |message| !matches!(message, Message::Call(call) if call.input == UNREADABLE);
     world.restart_with_any();
     for _ in 0..MOVES {
         world.run.count_events(1);
@@ -105,6 +107,7 @@ impl World<'_> {
                 let Graph { id: definition, version, .. } = self.graphs[self.random.index(3)];
                 let limit = self.config.max_input_bytes;
                 let input = vec![7; self.random.pick(&[0, 0, 0, 0, limit, limit + 1])];
+                let input = if self.random.one_in(12) { UNREADABLE.into() } else { input };
                 self.request(Request::Begin { id: ID, saga: any, definition, version, input });
             }
             78..81 => self.request(Request::Cancel { id: ID, saga }),
@@ -113,6 +116,7 @@ impl World<'_> {
                 let step = self.random.try_pick(&stuck).unwrap_or(step);
                 let resolutions = [Resolution::Retry, Resolution::Succeeded, Resolution::WithoutEffect];
                 let resolution = self.random.pick(&resolutions);
+                record(&resolution);
                 self.request(Request::Resolve { id: ID, saga, step, resolution });
             }
             _ => self.request(Request::Forget { id: ID, saga }),
@@ -151,6 +155,8 @@ impl World<'_> {
             8 => return self.step(Input::Message { from, message: Message::Answer(answer) }),
             _ => {}
         }
+        record(&answer.action);
+        record(&answer.outcome);
         if from == ME {
             self.request(Request::Answer(answer));
         } else {
@@ -208,6 +214,8 @@ impl World<'_> {
                 Notice::Call(call) => self.calls.push((ME, call)),
                 Notice::Ended { end: End::Completed, .. } => self.run.reach(COMPLETED),
                 Notice::Ended { .. } => self.run.reach(COMPENSATED),
+                Notice::Refused { reason, .. } => record(&reason),
+                Notice::Rejected { reason, .. } => record(&reason),
                 Notice::Stuck { .. } => self.run.reach(STUCK),
                 Notice::Superseded { .. } => self.run.reach(SUPERSEDED),
                 _ => {}

@@ -35,11 +35,12 @@ const WINDOW: usize = 256;
 const STAY: Duration = Duration::from_millis(500);
 const GRACE: Duration = Duration::from_millis(500);
 
-const EPISODES: [fn(&mut Dice, NodeId); 13] = [
+const EPISODES: [fn(&mut Dice, NodeId); 16] = [
     waits_follow_a_new_leader,
     a_wait_outlasts_lost_news,
     old_news_ends_no_later_wait,
     a_lost_reply_has_a_deadline,
+    no_write_is_repeated,
     a_full_window_delays_requests,
     requests_wait_for_a_leader,
     old_levels_forward_nothing,
@@ -49,6 +50,8 @@ const EPISODES: [fn(&mut Dice, NodeId); 13] = [
     a_busy_leader_owes_a_tick,
     strangers_get_no_reply,
     large_values_stay_within_a_message,
+    a_pause_outlasts_its_leader,
+    a_paused_saga_is_paused_everywhere,
 ];
 
 fn run(run: &mut Run) {
@@ -211,6 +214,30 @@ fn a_lost_reply_has_a_deadline(random: &mut Dice, follower: NodeId) {
     }
 }
 
+/// Each of these commands may have had its effect, so the origin must not repeat it at the next leader.
+fn no_write_is_repeated(random: &mut Dice, follower: NodeId) {
+    let mut group = plain_group();
+    let key = key_of(group.start(0));
+    let ids = [(); 3].map(|()| group.next_id());
+    let step = "step".into();
+    let writes = [
+        Command::wake(ids[0], key.clone(), "step"),
+        Command::Cancel { id: ids[1], key: key.clone() },
+        Command::Resolve { id: ids[2], key, step, remedy: Remedy::Retry, unfit: Vec::new() },
+    ];
+    for write in writes {
+        group.submit(follower, write);
+    }
+    group.deliver_except(is_reply);
+    group.depose(random.pick(&NODES[1..]));
+    group.deliver();
+    group.tick(MOMENT);
+    group.tick(GRACE);
+    for id in ids {
+        assert_eq!(group.outcome(id), Some(Err(Failure::Unknown)), "the outcome of {id}");
+    }
+}
+
 fn a_full_window_delays_requests(_: &mut Dice, follower: NodeId) {
     let mut group = plain_group();
     let mut get = || {
@@ -312,7 +339,7 @@ fn a_leader_lacks_a_plan(random: &mut Dice, follower: NodeId) {
 
 fn stop(group: &mut Group, node: NodeId, limit: Duration) {
     let drain = stamped(group.cluster.now, Command::DrainWithin(limit));
-    group.cluster.request(node, Request::Stop(drain));
+    group.request(node, Request::Stop(drain));
     group.deliver();
 }
 
@@ -478,4 +505,43 @@ fn large_values_stay_within_a_message(random: &mut Dice, follower: NodeId) {
             assert!(bytes < COMMAND_BYTES, "a page must fit into a message");
         }
     }
+}
+
+/// The next leader calls a polling step exactly at the end of its pause, or of a wake from any node.
+fn a_pause_outlasts_its_leader(random: &mut Dice, follower: NodeId) {
+    const PAUSE: Duration = Duration::from_secs(10);
+    let mut group = plain_group();
+    let key = key_of(start_and_wait(&mut group, follower, 0));
+    group.answer_all(&Returned::NotYet(PAUSE));
+    group.deliver();
+    group.depose(random.pick(&NODES[1..]));
+    group.deliver();
+    group.tick(PAUSE - MOMENT);
+    group.wake_engine();
+    assert_eq!(group.take_calls(), [], "a pause must not end early");
+    if random.one_in(2) {
+        let id = group.next_id();
+        group.ask(random.pick(&NODES), Command::wake(id, key, "step"));
+    } else {
+        group.tick(MOMENT);
+        group.wake_engine();
+    }
+    assert_waits_end(&mut group, &[]);
+    assert_eq!(group.answer_all(&done()), 1, "the pause must end");
+    group.deliver();
+    assert_waits_end(&mut group, &[(follower, FIRST, Some(Status::Completed))]);
+}
+
+fn a_paused_saga_is_paused_everywhere(random: &mut Dice, follower: NodeId) {
+    let mut group = plain_group();
+    let start = start_and_wait(&mut group, follower, 0);
+    let unreadable = Returned::Unreadable { reason: "no form".into(), has_begun: false };
+    group.answer_all(&random.pick(&[unreadable, Returned::Mistaken("no such step".into())]));
+    let get = group.get_command(start);
+    let reply = group.ask(follower, get);
+    assert!(
+        matches!(&reply, Notice::Accepted { saga, .. } if saga.status(true) == Status::Paused),
+        "{reply:?}"
+    );
+    assert_waits_end(&mut group, &[(follower, FIRST, Some(Status::Paused))]);
 }

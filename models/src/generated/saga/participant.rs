@@ -13,7 +13,7 @@ use quorate::saga::{
 use quorate::time::Delay;
 
 use super::graphs::{Graph, NODES, backoff, step_id};
-use super::host::{Host, Outputs};
+use super::host::{Host, Outputs, UNREADABLE};
 
 pub(super) type Machine = Participant<Vec<u8>>;
 type State = SagaState<Vec<u8>>;
@@ -140,6 +140,7 @@ impl View<'_> {
                 None if input.len() > self.config.max_input_bytes => {
                     return Err(Refusal::TooLarge { limit: self.config.max_input_bytes });
                 }
+                None if *input == UNREADABLE => return Err(Refusal::Unreadable),
                 None if begun().count() == self.config.max_sagas => return Err(Refusal::Full),
                 None => _ = self.graph(definition, version).ok_or(Refusal::UnknownDefinition)?,
             },

@@ -8,6 +8,7 @@ use quorate::saga::{Kind, StepId, Version};
 
 use super::fixture::SECOND;
 use crate::generated::dice::Dice;
+use crate::generated::inputs::record;
 
 /// One name is the beginning of another, as that of a step is the beginning of its items'.
 pub(super) const STEP_NAMES: [&str; 5] = ["pay", "payout", "pack", "ship", "mail"];
@@ -74,6 +75,11 @@ impl Draft {
     }
 
     pub(super) fn plan(&self) -> Plan {
+        for step in &self.steps {
+            record(&step.kind);
+            record(&step.work);
+            step.items.iter().for_each(record);
+        }
         Plan::new(&self.name, self.version, self.deadline, self.steps.clone()).unwrap()
     }
 }

@@ -80,10 +80,13 @@ impl World<'_> {
             5..55 => {
                 let Some(call) = self.random.take(&mut self.calls) else { return self.pass_second() };
                 let reason = "é".repeat(self.random.pick(&[1, 200])).into();
-                call.answer(match self.random.index(10) {
+                call.answer(match self.random.index(13) {
                     0..3 => Returned::Failed(reason),
                     3 => Returned::NotBegun(reason),
                     4 => Returned::Unreadable { reason, has_begun: true },
+                    5 => Returned::NotYet(SECOND),
+                    6 => Returned::Refused(reason),
+                    7 => Returned::Mistaken(reason),
                     _ => Returned::Done(value),
                 })
             }
@@ -93,6 +96,7 @@ impl World<'_> {
                 let remedy = self.random.pick(&[Remedy::Retry, Remedy::GiveUp, Remedy::Done(value)]);
                 Command::Resolve { id: ID, key, step, remedy, unfit: Vec::new() }
             }
+            76..79 => Command::wake(ID, key, &step),
             _ => {
                 let items = self.draft.steps.iter().filter_map(|step| step.items.map(|_| 1)).collect();
                 Command::start(ID, key, "order".into(), Version(1), value, items)
@@ -207,6 +211,8 @@ fn combine_errors(random: &mut Dice) {
         let command = if restarts {
             fixture.restart(&config, 0);
             Command::Tick
+        } else if reason.is_empty() && random.one_in(2) {
+            call.answer(Returned::NotYet(Duration::ZERO))
         } else {
             call.answer(Returned::Failed(reason.as_str().into()))
         };

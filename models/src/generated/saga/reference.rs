@@ -1,5 +1,7 @@
 //! The reference for one saga: the documented rules, without records, queues or alarms. It reads only the user's input.
 
+mod held;
+
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +13,7 @@ use quorate::saga::{Action, Cause, Kind, StepId, StepSet};
 
 use super::graphs::step_id;
 use super::plans::Draft;
+use crate::generated::inputs::record;
 
 /// What the rules need besides the saga.
 #[derive(Clone, Copy)]
@@ -20,13 +23,14 @@ pub(super) struct Rules {
     pub(super) max_saga_bytes: usize,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Saga {
     pub(super) key: Arc<str>,
     pub(super) input: Arc<[u8]>,
     pub(super) draft: Rc<Draft>,
     pub(super) steps: Vec<Step>,
     pub(super) has_plan: bool,
+    pub(super) is_held: bool,
     pub(super) ended_at: Option<WallTime>,
     /// Whether it has ended, or become stuck or paused, since the last comparison.
     pub(super) has_settled: bool,
@@ -37,22 +41,32 @@ pub(super) struct Saga {
     is_abandoned: bool,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Step {
     pub(super) name: Arc<str>,
     pub(super) defined: PlanStep,
     pub(super) seen: Visible,
     pub(super) was_interrupted: bool,
-    /// The earliest and the latest end of its backoff.
+    /// The earliest and the latest end of its backoff, or of its pause.
     pub(super) backoff: (WallTime, WallTime),
+    pub(super) poll: Poll,
     wakes_at: Option<WallTime>,
     after: Vec<usize>,
     tested: Option<usize>,
     is_refused: bool,
 }
 
+/// What has happened since the latest call of a step began.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Poll {
+    Nothing,
+    /// The call has answered "not yet".
+    Pauses,
+    Woken,
+}
+
 /// What an engine reports of a step.
-#[derive(Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Visible {
     pub(super) running: Option<Action>,
     pub(super) calls: u32,
@@ -109,6 +123,7 @@ fn expand(draft: &Draft, items: &[u32]) -> Vec<Step> {
             seen: Visible::default(),
             was_interrupted: false,
             backoff: Default::default(),
+            poll: Poll::Nothing,
             wakes_at: None,
             is_refused: false,
         }
@@ -131,6 +146,7 @@ impl Saga {
             steps: expand(&draft, items),
             draft,
             has_plan: true,
+            is_held: false,
             ended_at: None,
             has_settled: false,
             started_at: now,
@@ -162,6 +178,7 @@ impl Saga {
             };
             assert_eq!((&outline.steps[at], &seen), (&self.steps[at].name, &self.steps[at].seen), "{self:?}");
         }
+        record(&self.status());
         assert_eq!((found.started_at, found.ended_at), (self.started_at, self.ended_at), "{self:?}");
         assert_eq!((found.status(self.has_plan), progress.cause), (self.status(), self.cause), "{self:?}");
     }
@@ -171,6 +188,7 @@ impl Saga {
             Some(_) if self.steps.iter().any(|step| step.seen.is_given_up) => Status::GivenUp,
             Some(_) if self.cause.is_some() => Status::Compensated,
             Some(_) => Status::Completed,
+            None if self.is_held => Status::Held,
             None if self.is_paused || !self.has_plan => Status::Paused,
             None if self.steps.iter().any(Step::needs_operator) => Status::Stuck,
             None if self.cause.is_some() => Status::Compensating,
@@ -179,7 +197,7 @@ impl Saga {
     }
 
     pub(super) fn needs_operator(&self) -> bool {
-        matches!(self.status(), Status::Stuck | Status::Paused)
+        matches!(self.status(), Status::Stuck | Status::Paused | Status::Held)
     }
 
     pub(super) const fn direction(&self) -> Action {
@@ -188,14 +206,16 @@ impl Saga {
 
     /// Whether only a backoff or a limit may delay the next call of the step.
     pub(super) fn wants_call(&self, at: usize) -> bool {
-        let is_active = self.has_plan && !self.is_paused && self.ended_at.is_none();
         let step = &self.steps[at];
-        is_active && step.defined.work == Work::Call && step.seen.running.is_none() && self.has_turn(at)
+        self.is_active()
+            && step.defined.work == Work::Call
+            && step.seen.running.is_none()
+            && self.has_turn(at)
     }
 
     /// Whether the step has failed, and will be called again or runs again.
     pub(super) fn retries(&self, at: usize) -> bool {
-        self.has_plan && !self.is_paused && self.steps[at].seen.failures > 0 && self.has_turn(at)
+        self.is_active() && self.steps[at].seen.failures > 0 && self.has_turn(at)
     }
 
     /// The steps that were passed without running.
@@ -203,6 +223,10 @@ impl Saga {
         let is_passed =
             |at: &usize| self.has_plan && (self.steps[*at].seen.is_done || self.steps[*at].seen.is_undone);
         (0..self.steps.len()).filter(is_passed).filter(|at| self.is_skipped(*at)).map(step_id).collect()
+    }
+
+    const fn is_active(&self) -> bool {
+        self.has_plan && !self.is_paused && !self.is_held && self.ended_at.is_none()
     }
 
     fn is_reached(&self, at: usize) -> bool {
@@ -257,7 +281,7 @@ impl Saga {
 /// What happens without a command.
 impl Saga {
     pub(super) fn settle(&mut self, rules: Rules) {
-        while self.has_plan && self.ended_at.is_none() {
+        while self.has_plan && !self.is_held && self.ended_at.is_none() {
             let is_overdue =
                 self.draft.deadline.is_some_and(|limit| self.started_at.after(limit) <= rules.now);
             if is_overdue && self.can_compensate() {
@@ -391,6 +415,17 @@ impl Saga {
                 self.is_mistaken |= self.cause.is_none();
                 self.pause();
             }
+            Returned::NotYet(pause) if !is_single => {
+                let step = &mut self.steps[at];
+                step.seen.may_have_effect = true;
+                step.renew_attempts();
+                if is_current && step.poll != Poll::Woken {
+                    let policy = &step.defined.policy;
+                    let end = rules.now.after(pause.clamp(policy.backoff, policy.max_backoff));
+                    step.backoff = (end, end);
+                    step.poll = Poll::Pauses;
+                }
+            }
             _ => {
                 let Step { seen, defined: PlanStep { policy, .. }, backoff, .. } = &mut self.steps[at];
                 seen.may_have_effect = true;
@@ -430,7 +465,22 @@ impl Saga {
         if self.has_plan { Ok(()) } else { Err(Refusal::UnknownPlan) }
     }
 
+    pub(super) fn wake(&mut self, name: &[u8], rules: Rules) -> Result<(), Refusal> {
+        self.prepare(rules)?;
+        let is_meant = |step: &&mut Step| step.name.as_bytes() == name && step.defined.work == Work::Call;
+        let step = self.steps.iter_mut().find(is_meant).ok_or(Refusal::UnknownStep)?;
+        if step.poll == Poll::Pauses {
+            step.backoff = Default::default();
+        }
+        step.poll = Poll::Woken;
+        Ok(())
+    }
+
     pub(super) fn cancel(&mut self, rules: Rules) -> Result<(), Refusal> {
+        if self.is_held && self.cause.is_none() { Err(Refusal::Held) } else { self.start_cancellation(rules) }
+    }
+
+    fn start_cancellation(&mut self, rules: Rules) -> Result<(), Refusal> {
         self.prepare(rules)?;
         if self.ended_at.is_none() && self.can_compensate() {
             self.compensate(Cause::Cancelled);
@@ -448,6 +498,7 @@ impl Saga {
             Some(first) if *first == value => {}
             Some(_) => return Err(Refusal::AlreadySignalled),
             None if is_late => return Err(Refusal::SignalTooLate),
+            None if self.is_held => return Err(Refusal::Held),
             None => self.check_size(&value, rules)?,
         }
         self.steps[at].seen.result = Some(value);
@@ -459,6 +510,7 @@ impl Saga {
             let at = self.position(name)?;
             let is_idle = self.steps.iter().all(|step| step.seen.running.is_none());
             if !self.has_plan
+                || self.is_held
                 || (self.status() == Status::Paused && is_idle && !self.steps[at].needs_operator())
             {
                 return self.abandon(at, rules.now);
@@ -466,6 +518,9 @@ impl Saga {
         }
         self.prepare(rules)?;
         let at = self.position(name)?;
+        if self.is_held {
+            return self.find(at, remedy, rules);
+        }
         let ends_pause = remedy == Remedy::Retry && self.status() == Status::Paused;
         self.is_paused &= !ends_pause;
         let step = &mut self.steps[at];
@@ -508,6 +563,7 @@ impl Saga {
         self.ended_at = Some(now);
         self.has_settled = true;
         self.has_plan = false;
+        self.is_held = false;
         self.is_abandoned = true;
         Ok(())
     }

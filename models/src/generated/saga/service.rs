@@ -14,6 +14,7 @@ use super::graphs::{NODES, step_id};
 use super::host::{Host, assert_same};
 use crate::generated::dice::Dice;
 use crate::generated::generator::{Generator, Run};
+use crate::generated::inputs::record;
 
 pub(super) const GENERATOR: Generator =
     Generator { claim: "a service agrees with its reference", must_reach: &[FULL], run };
@@ -121,11 +122,12 @@ impl Reference {
                     Message::Call(call) => self.on_call(from, call),
                     _ => Err(Rejection::Misdirected),
                 };
-                self.notices.extend(outcome.err().map(|reason| Notice::Rejected { from, reason }));
+                let rejection = outcome.inspect_err(record).err();
+                self.notices.extend(rejection.map(|reason| Notice::Rejected { from, reason }));
             }
             Input::Request(request) => {
                 let key = request.key();
-                let notice = match self.on_report(request) {
+                let notice = match self.on_report(request).inspect_err(record) {
                     Ok(()) => Notice::Accepted { key },
                     Err(reason) => Notice::Refused { key, reason },
                 };

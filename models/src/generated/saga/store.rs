@@ -6,15 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorate::id::RequestId;
 use quorate::internal::saga::retrying_sagas;
 use quorate::saga::workflow::{
-    Call, Command, Config, Engine, Filter, Notice, PlanStep, Refusal, WallTime, Work, Workflow,
+    Call, Command, Config, Engine, Filter, HoldAction, Notice, PlanStep, Refusal, WallTime, Work, Workflow,
 };
-use quorate::saga::{Action, SagaId, StepId, Version};
+use quorate::saga::{Action, MAX_STEPS, SagaId, StepId, Version};
 
 use super::fixture::START;
 use super::plans::Draft;
-use super::reference::{Rules, Saga};
+use super::reference::{Poll, Rules, Saga};
 
 /// The positions of a deployed plan, and of the step in it whose limits apply.
 type Lane = (usize, usize);
@@ -25,6 +26,8 @@ pub(super) struct Store {
     pub(super) sagas: BTreeMap<SagaId, Saga>,
     pub(super) last_id: u64,
     pub(super) run: Run,
+    /// Whether new sagas are held. `None` if the store does not come from a disaster recovery.
+    holds_starts: Option<bool>,
     /// The report of each saga's end. Unlike the reference, it has the errors.
     ends: BTreeMap<SagaId, Arc<Workflow>>,
     call_keys: BTreeMap<(SagaId, StepId, Action), String>,
@@ -66,6 +69,7 @@ impl Store {
             sagas: BTreeMap::new(),
             last_id: 0,
             run: Run::default(),
+            holds_starts: None,
             ends: BTreeMap::new(),
             call_keys: BTreeMap::new(),
             used_call_keys: BTreeSet::new(),
@@ -85,6 +89,12 @@ impl Store {
             lanes.extend(called.map(|step| self.lane(draft, step)));
         }
         self.run.lanes = lanes.len();
+    }
+
+    /// A disaster recovery from a disk that lacks nothing. A restart must follow.
+    pub(super) fn hold_all(&mut self) {
+        self.holds_starts = Some(true);
+        self.sagas.values_mut().for_each(|saga| saga.is_held = saga.ended_at.is_none());
     }
 
     pub(super) fn has_expired_saga(&self) -> bool {
@@ -138,6 +148,7 @@ impl Store {
         assert_eq!(engine.open_sagas(), self.list(Filter::Open).count());
         assert_eq!(engine.sagas_needing_operator(), self.list(Filter::NeedsOperator).count());
         assert_eq!(engine.running_calls(), self.run.calls.len());
+        assert_eq!(engine.holds_starts(), self.holds_starts == Some(true));
         let mut retrying: BTreeMap<Lane, usize> = BTreeMap::new();
         for saga in self.sagas.values() {
             let steps = (0..saga.steps.len()).filter(|at| saga.retries(*at));
@@ -195,17 +206,45 @@ impl Store {
                 Reply::Listed(self.list(filter).filter(|id| *id > after).take(limit).collect())
             }
             Command::Cancel { key, .. } => self.change(&key, &[], |saga| saga.cancel(rules)),
+            Command::Signal { key, step, value, .. } if is_wake(&step) => {
+                self.change(&key, &[], |saga| saga.wake(&value, rules))
+            }
             Command::Signal { key, step, value, unfit, .. } => {
                 self.change(&key, &unfit, |saga| saga.signal(&step, value, rules))
             }
             Command::Resolve { key, step, remedy, unfit, .. } => {
                 self.change(&key, &unfit, |saga| saga.resolve(&step, remedy, rules))
             }
+            Command::Reconcile { action, .. } => self.reconcile(action),
             other => {
                 self.follow_calls(other);
                 return None;
             }
         })
+    }
+
+    fn reconcile(&mut self, action: HoldAction) -> Reply {
+        let rules = self.rules();
+        match action {
+            _ if self.holds_starts.is_none() => Reply::Refused(Refusal::NotHeld),
+            HoldAction::Cancel(key) => self.change(&key, &[], |saga| saga.cancel_held(rules)),
+            HoldAction::Release(key) => self.change(&key, &[], |saga| saga.release(rules)),
+            HoldAction::ReleaseUpTo(last) => {
+                let mut released = Vec::new();
+                for (id, saga) in self.sagas.range_mut(..=last) {
+                    if saga.is_held && saga.release(rules).is_ok() {
+                        saga.settle(rules);
+                        released.push(*id);
+                    }
+                }
+                Reply::Listed(released)
+            }
+            HoldAction::Lift => {
+                self.holds_starts = Some(false);
+                Reply::Listed(Vec::new())
+            }
+            other => panic!("the reference lacks {other:?}"),
+        }
     }
 
     fn start(
@@ -228,6 +267,14 @@ impl Store {
         else {
             return Reply::Refused(Refusal::UnknownPlan);
         };
+        if items.len() != draft.steps.iter().filter(|step| step.items.is_some()).count() {
+            return Reply::Refused(Refusal::UnknownPlan);
+        }
+        let item_steps: usize = items.iter().map(|count| (*count).max(1) as usize).sum();
+        let steps = draft.steps.len() - items.len() + item_steps;
+        if steps > MAX_STEPS {
+            return Reply::Refused(Refusal::TooManySteps { steps });
+        }
         if input.len() > self.config.max_saga_bytes {
             return Reply::Refused(Refusal::TooLarge {
                 bytes: input.len(),
@@ -238,6 +285,7 @@ impl Store {
             return Reply::Refused(Refusal::Full { limit });
         }
         let mut saga = Saga::new(key, input, draft.clone(), items, self.now);
+        saga.is_held = self.holds_starts == Some(true);
         saga.settle(self.rules());
         self.last_id += 1;
         self.sagas.insert(SagaId(self.last_id), saga);
@@ -265,6 +313,11 @@ impl Store {
             Err(refusal) => Reply::Refused(refusal),
         }
     }
+}
+
+/// A wake is a signal to a reserved step name.
+fn is_wake(name: &str) -> bool {
+    matches!(Command::wake(RequestId(0), "".into(), ""), Command::Signal { step, .. } if *step == *name)
 }
 
 fn reply_in(notice: &Notice) -> Option<Reply> {
@@ -344,6 +397,7 @@ impl Store {
         step.seen.running = Some(call.action);
         step.seen.calls += 1;
         step.backoff = Default::default();
+        step.poll = Poll::Nothing;
         self.compare(&call.saga);
         self.run.calls.push(OpenCall { call: call.clone(), lane, has_begun: false });
 
@@ -351,7 +405,10 @@ impl Store {
             Some(earlier) => assert_eq!(call.call_key(), earlier),
             None => assert!(self.used_call_keys.insert(call.call_key()), "a call key is used again"),
         }
-        assert_eq!(call.idempotency_key(), self.call_keys[&(call.saga.id, call.step, Action::Do)]);
+        // A step that an operator has recorded as done may never have been called.
+        if let Some(key) = self.call_keys.get(&(call.saga.id, call.step, Action::Do)) {
+            assert_eq!(call.idempotency_key(), *key);
+        }
     }
 
     fn assert_no_call_is_due(&self) {

@@ -43,6 +43,14 @@ impl Outages {
         outage.since.take_if(|_| waits).is_some()
     }
 
+    /// "Not yet" is a success. It also gives a compensation new attempts, whose failures count again.
+    pub(super) fn note_poll(&mut self, callee: Callee, saga: SagaId, waits: bool) {
+        self.note_success(callee, waits);
+        if callee.1 == Action::Undo {
+            self.0.entry(callee).or_default().excused.remove(&saga);
+        }
+    }
+
     pub(super) fn justify_yield_since(&self) -> Option<Time> {
         self.0.values().filter_map(|outage| outage.since).min()
     }

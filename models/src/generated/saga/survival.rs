@@ -7,7 +7,7 @@ use quorate::durable::Recover;
 use quorate::id::NodeId;
 use quorate::internal::gateway::Message;
 use quorate::raft::Term;
-use quorate::saga::workflow::Call;
+use quorate::saga::workflow::{Call, Returned};
 use quorate::saga::{Action, SagaId, StepId};
 use quorate::time::Time;
 
@@ -82,6 +82,10 @@ impl World<'_> {
                 self.sagas.remove(&call.saga.id);
                 self.group.answer(&call, done());
             }
+            (3, Some(call)) if self.random.one_in(2) => {
+                self.sagas.get_mut(&call.saga.id).unwrap().restarts = 0;
+                self.group.answer(&call, Returned::NotYet(Duration::ZERO));
+            }
             (3, Some(call)) => self.group.answer(&call, failed()),
             (4, Some(call)) if call.action == Action::Do => {
                 self.sagas.get_mut(&call.saga.id).unwrap().restarts = 0;
@@ -148,7 +152,7 @@ impl World<'_> {
                 report.has_counted = true;
                 for (id, _, action) in &report.calls {
                     if let Some(saga) = self.sagas.get_mut(id).filter(|saga| saga.call.action == *action) {
-                        saga.restarts -= 1;
+                        saga.restarts = saga.restarts.saturating_sub(1);
                         self.run.reach(SPARED);
                     }
                 }
