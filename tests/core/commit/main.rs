@@ -3,6 +3,8 @@
 #![allow(unreachable_pub, reason = "a test binary has no public")]
 
 mod bench;
+#[cfg(feature = "wire")]
+mod blame;
 mod bounds;
 #[cfg(feature = "wire")]
 mod congestion;

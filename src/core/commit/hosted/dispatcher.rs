@@ -207,7 +207,9 @@ impl<W: Work> Dispatcher<W> {
                 self.unfinished = count;
                 self.is_draining = true;
             }
-            Notice::Declined { tx, from, reason } => self.waiters.declined(tx, from, reason),
+            Notice::Declined { tx, from, reason } => {
+                report_unseen(tx, self.waiters.declined(tx, from, reason), out);
+            }
             Notice::LacksVote(tx, node) => self.waiters.lacks_vote(tx, node),
         }
         self.admit(out);
@@ -389,9 +391,7 @@ impl<W: Work> Dispatcher<W> {
                 is_wanted && has_left_nothing
             }
             (Call::Prepare(_), Err(cause)) => {
-                if let Some(CallFailure(cause)) = self.waiters.blame(tx, name, Some(cause)) {
-                    out.push(Action::Report(Event::NotPrepared { resource: name.clone(), tx, cause }));
-                }
+                report_unseen(tx, self.waiters.blame(tx, name, Some(cause)), out);
                 // The failed prepare may have left part of the work behind. Unlike a no vote, `Fail` makes
                 // the participant order an abort.
                 if worker.as_mut().is_some_and(|worker| worker.prepare_returned(tx, false)) {
@@ -499,6 +499,13 @@ impl<W> Attached<W> {
             let receipt = worker.receipts.get(&tx).cloned();
             out.push(Action::Call { owner: self.owner, tx, call, receipt });
         }
+    }
+}
+
+/// Reports the error of a prepare that no caller receives, if there is one.
+fn report_unseen<W>(tx: TxId, unseen: Option<(String, CallFailure)>, out: &mut Vec<Action<W>>) {
+    if let Some((resource, CallFailure(cause))) = unseen {
+        out.push(Action::Report(Event::NotPrepared { resource, tx, cause }));
     }
 }
 

@@ -15,8 +15,8 @@ use crate::retryable::Retryable;
 /// The most bytes of an error's text that are sent to another node.
 const REASON_BYTES_MAX: usize = 512;
 
-/// The error of a call to a resource. No decision depends on its content, so `PartialEq` and `Hash` treat all
-/// values as equal.
+/// The error of a call to a resource. Its content affects only what callers and operators are told, so
+/// `PartialEq` and `Hash` treat all values as equal.
 #[derive(Clone, Debug)]
 pub struct CallFailure(pub Arc<dyn core::error::Error + Send + Sync>);
 
@@ -30,6 +30,10 @@ impl CallFailure {
 
     pub fn from_reason(reason: String) -> Self {
         Self(Box::<dyn core::error::Error + Send + Sync>::from(reason).into())
+    }
+
+    pub(super) fn is_branch_ended(&self) -> bool {
+        self.0.to_string().contains(BranchEnded::TEXT)
     }
 }
 
@@ -49,6 +53,10 @@ impl Hash for CallFailure {
 ///
 /// The caller gets [`Error::Aborted`], which then may have run, and is not transient. Only the text of an error reaches another node.
 /// So any error counts whose text contains this one, within its first 512 bytes.
+///
+/// If several resources refuse a transaction, the caller gets this error rather than the first one. But a
+/// caller that was already answered, for example after a timeout, does not learn of it. Only
+/// [`Event::NotPrepared`] reports it then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "made by a resource")]
 pub struct BranchEnded;

@@ -34,7 +34,7 @@ struct Run {
     deadline: Time,
     /// The local resources that have not finished their part.
     busy: BTreeSet<Slot>,
-    /// The first resource that did not prepare, and its error.
+    /// A resource that did not prepare, and its error (see `Waiters::blame`).
     blamed: Option<(String, Option<CallFailure>)>,
     /// The resource whose yes vote was missing when the transaction aborted.
     awaited: Option<String>,
@@ -131,22 +131,36 @@ impl Waiters {
         self.end_if_finished(tx)
     }
 
-    /// Records that `resource` failed to prepare or voted no, for the caller's error. Returns `cause` if no
-    /// caller will see it, because nobody waits or another resource was blamed first.
+    /// Records that `resource` failed to prepare or voted no, for the caller's error. Returns an error that
+    /// no caller will see, with its resource, because nobody waits or because the caller gets another one.
+    ///
+    /// The caller gets the first error, unless a later one is `BranchEnded`. Otherwise it could take the
+    /// abort for transient, and its retry would apply the work of that branch again.
     pub(super) fn blame(
         &mut self,
         tx: TxId,
         resource: &str,
         cause: Option<CallFailure>,
-    ) -> Option<CallFailure> {
-        let Some(run) = self.runs.get_mut(&tx).filter(|run| run.blamed.is_none()) else { return cause };
-        run.blamed = Some((resource.into(), cause));
-        None
+    ) -> Option<(String, CallFailure)> {
+        let has_priority = cause.as_ref().is_some_and(CallFailure::is_branch_ended);
+        let blamed = (resource.into(), cause);
+        let (resource, cause) = match self.runs.get_mut(&tx) {
+            Some(run) if run.blamed.is_none() || has_priority => run.blamed.replace(blamed)?,
+            _ => blamed,
+        };
+        Some((resource, cause?))
     }
 
-    /// A remote resource has sent the reason for its vote.
-    pub(super) fn declined(&mut self, tx: TxId, node: NodeId, reason: Option<String>) {
-        self.blame(tx, &self.roster.name(node), reason.map(CallFailure::from_reason));
+    /// A remote resource has sent the reason for its vote. Its own node reports that reason, so we return
+    /// only an error of another resource that the reason has displaced (see `blame`).
+    pub(super) fn declined(
+        &mut self,
+        tx: TxId,
+        node: NodeId,
+        reason: Option<String>,
+    ) -> Option<(String, CallFailure)> {
+        let name = self.roster.name(node);
+        self.blame(tx, &name, reason.map(CallFailure::from_reason)).filter(|(resource, _)| *resource != name)
     }
 
     pub(super) fn lacks_vote(&mut self, tx: TxId, node: NodeId) {
