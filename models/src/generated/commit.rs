@@ -1,5 +1,6 @@
 //! Generated runs of atomic commit, and of the machines on Raft below it.
 
+mod configs;
 mod databases;
 mod forwarding;
 mod hosted;
@@ -23,15 +24,18 @@ pub(super) const GENERATORS: &[Generator] = &[
     paxos::counting::BALLOTS,
     paxos::gaps::WATERMARKS,
     limits::REFUSALS,
+    configs::STARTS,
     rejections::REASONS,
     tcc::OUTCOMES,
     tcc::PERIODS,
     tcc::CRASHES,
+    tcc::OUTAGES,
     shapes::CHANGES,
     forwarding::WINDOWS,
     forwarding::DUPLICATES,
     hosted::alone::CALLS,
     hosted::alone::QUEUES,
+    hosted::alone::CLASSES,
     hosted::alone::REFUSALS,
     hosted::group::FORWARDING,
     hosted::group::TOGETHER,

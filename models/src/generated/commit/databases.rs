@@ -6,9 +6,11 @@ use std::time::Duration;
 use quorate::commit::participant::{Notice, Refusal, Request};
 use quorate::commit::{Config, Outcome, Rejection, TxId, Vote};
 use quorate::id::NodeId;
+use quorate::testing::{Application, Cluster, Testable};
 use quorate::time::Delay;
 
 use crate::generated::dice::Dice;
+use crate::generated::inputs::record;
 
 /// The number of a branch in [`Databases::branches`].
 type Work = u32;
@@ -21,6 +23,28 @@ pub(super) fn vary(config: &mut Config, dice: &mut Dice) {
     config.numbers_reserved = dice.pick(&[1, 2, 1024]);
     config.journal_slack = dice.pick(&[1, 2, 8]);
     config.resend_interval = Delay::between(Duration::from_secs(2), Duration::from_secs(3));
+}
+
+/// Sends the participant `node` a request that its database has no reason for, and requires a refusal. The
+/// rest of the run shows that the request had no effect.
+pub(super) fn misuse<M: Testable>(
+    cluster: &mut Cluster<M, Databases>,
+    node: NodeId,
+    wrap: fn(Request) -> M::Request,
+    dice: &mut Dice,
+) where
+    Databases: Application<M>,
+{
+    // Behind a slow disk, the participant may know more than it has told its database.
+    if !cluster.node(node).disk_works {
+        return;
+    }
+    let Some((tx, request)) = cluster.application.invalid_request(node, dice) else { return };
+    record(&request);
+    cluster.application.refused = None;
+    cluster.request(node, wrap(request));
+    let is_refused = cluster.application.refused == Some(tx);
+    assert!(is_refused || !cluster.node(node).is_up(), "{node} refuses {request:?}");
 }
 
 #[derive(Debug)]
@@ -38,6 +62,8 @@ pub(super) struct Branch {
     ended: Option<(Outcome, u64)>,
     /// An operator's decision, which the participant may have refused or lost.
     pub(super) guess: Option<Outcome>,
+    /// Whether the participant has told its database that `guess` was wrong.
+    knows_damage: bool,
 }
 
 impl Branch {
@@ -57,6 +83,8 @@ pub(super) struct Databases {
     /// The database whose confirmations, and a third of whose votes, go to `delayed`.
     pub(super) slow: Option<NodeId>,
     pub(super) delayed: Vec<(NodeId, Request)>,
+    /// The transaction of the latest request that a participant has refused.
+    pub(super) refused: Option<TxId>,
 }
 
 impl Databases {
@@ -85,6 +113,7 @@ impl Databases {
                 holds_locks: false,
                 ended: None,
                 guess: None,
+                knows_damage: false,
             };
             self.branches.push(branch);
         }
@@ -100,10 +129,39 @@ impl Databases {
     pub(super) fn guess(&mut self, dice: &mut Dice) -> Option<(NodeId, Request)> {
         let branch = self.branches.iter_mut().find(|it| it.holds_locks && it.guess.is_none())?;
         let outcome = *branch.guess.insert(dice.pick(&[Outcome::Commit, Outcome::Abort]));
-        Some((branch.node, Request::Resolve { tx: branch.tx?, outcome }))
+        let request = Request::Resolve { tx: branch.tx?, outcome };
+        record(&outcome);
+        record(&request);
+        Some((branch.node, request))
+    }
+
+    /// A request about a recent branch of `node`, or about a transaction that cannot exist, which must be
+    /// refused.
+    fn invalid_request(&self, node: NodeId, dice: &mut Dice) -> Option<(TxId, Request)> {
+        let own = Vec::from_iter(self.branches.iter().filter(|it| it.node == node && it.tx.is_some()));
+        let branch = dice.recent(&own, 4)?;
+        let real = branch.tx?;
+        let is_real = !dice.one_in(4);
+        let impossible = [TxId { number: 0, ..real }, TxId { coordinator: NodeId(99), ..real }];
+        let tx = if is_real { real } else { dice.pick(&impossible) };
+        let has_voted = self.delayed.iter().all(|(other, _)| *other != node);
+        let outcome = dice.pick(&[Outcome::Commit, Outcome::Abort]);
+        let vote = dice.pick(&[Vote::Yes, Vote::No, Vote::ReadOnly]);
+        let (request, is_invalid) = dice.pick(&[
+            (Request::Vote { tx, vote }, has_voted),
+            (Request::Fail { tx }, has_voted),
+            (Request::Done { tx }, branch.ended.is_none()),
+            (Request::Resolve { tx, outcome }, !branch.holds_locks),
+            (Request::Forget { tx }, branch.guess.is_none() || branch.ended.is_none()),
+            (Request::QueryOutcome { tx }, false),
+        ]);
+        (is_invalid || !is_real).then_some((tx, request))
     }
 
     pub(super) fn on_notice(&mut self, node: NodeId, notice: &Notice<Work>) -> Option<Request> {
+        if let Notice::Refused { tx, .. } = *notice {
+            self.refused = Some(tx);
+        }
         let reply = match *notice {
             Notice::Prepare { tx, work } => self.prepare(node, tx, work as usize),
             Notice::Commit { tx, position, work, .. } => {
@@ -116,6 +174,7 @@ impl Databases {
             Notice::HeuristicDamage { tx, heuristic_outcome, outcome } => {
                 self.learn(tx, outcome);
                 self.damaged(node, tx, heuristic_outcome);
+                self.find(node, tx)?.knows_damage = true;
                 Request::Done { tx }
             }
             Notice::Refused { tx, reason: Refusal::NoVoteWanted | Refusal::AlreadyFinished } => {
@@ -125,6 +184,7 @@ impl Databases {
             Notice::Rejected { reason, .. } if reason != Rejection::TooLate => panic!("{node}: {notice:?}"),
             _ => return None,
         };
+        record(&reply);
         let is_prompt = matches!(notice, Notice::Prepare { work, .. } if work % 3 > 0);
         if self.slow == Some(node) && !is_prompt {
             self.delayed.push((node, reply));
@@ -139,7 +199,7 @@ impl Databases {
         // With recorded prepares, each branch gets its instruction without a question.
         let found =
             self.branches.iter().filter(|it| it.node == node && it.holds_locks && !self.records_prepares);
-        found.map(|it| Request::QueryOutcome { tx: it.tx.unwrap() }).collect()
+        found.map(|it| Request::QueryOutcome { tx: it.tx.unwrap() }).inspect(record).collect()
     }
 
     pub(super) fn learn(&mut self, tx: TxId, outcome: Outcome) {
@@ -168,6 +228,7 @@ impl Databases {
             let done = branch.ended.map_or(Outcome::Abort, |(outcome, _)| outcome);
             if branch.vote == Some(Vote::Yes) && done != *outcome {
                 assert_eq!(branch.guess, Some(done), "{branch:?}");
+                assert!(branch.knows_damage, "the damage of {branch:?} is reported");
                 damaged.push(*tx);
             }
         }

@@ -16,9 +16,10 @@ use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::machine::Machine;
 use quorate::testing::{Application, Cluster, Node, Random};
 
-use super::databases::{Databases, vary};
+use super::databases::{Databases, misuse, vary};
 use crate::generated::dice::Dice;
 use crate::generated::generator::{Generator, Run};
+use crate::generated::inputs::record;
 
 /// Their ranks differ from the order of their ids.
 const LEADERS: [NodeId; 3] = [NodeId(2), NodeId(30), NodeId(1)];
@@ -80,7 +81,7 @@ fn run_transactions(run: &mut Run) {
         run.count_events(36);
         let is_ordered = false;
         let branches = nodes.application.plan(&dice.some_of(&R), is_ordered, dice);
-        nodes.request(dice.pick(&LEADERS), Either::Right(Request::Begin { id: ID, branches }));
+        ask(&mut nodes, dice.pick(&LEADERS), Request::Begin { id: ID, branches });
         for _ in 0..4 {
             interfere(&mut nodes, dice);
             nodes.random_events(8);
@@ -102,10 +103,21 @@ fn run_transactions(run: &mut Run) {
     }
 }
 
+fn ask(nodes: &mut Nodes, leader: NodeId, request: Request<u32>) {
+    record(&request);
+    nodes.request(leader, Either::Right(request));
+}
+
 fn interfere(nodes: &mut Nodes, dice: &mut Dice) {
     let node = dice.pick(&R);
+    if dice.one_in(3) {
+        misuse(nodes, node, |request| Either::Left(Either::Left(request)), dice);
+    }
     match (dice.roll(0..=19), nodes.application.open_transaction()) {
-        (0 | 1, Some(tx)) => nodes.request(tx.coordinator, Either::Right(Request::Cancel { id: ID, tx })),
+        (0 | 1, Some(tx)) => {
+            let leader = if dice.one_in(4) { dice.pick(&LEADERS) } else { tx.coordinator };
+            ask(nodes, leader, Request::Cancel { id: ID, tx });
+        }
         (2, _) => {
             let Some((node, resolve)) = nodes.application.guess(dice) else { return };
             nodes.request(node, Either::Left(Either::Left(resolve)));

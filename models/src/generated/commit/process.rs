@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate::durable::Image;
 use quorate::id::NodeId;
-use quorate::machine::{Context, Effect, EffectOf, Input, InputOf, Machine};
+use quorate::machine::{Context, Effect, EffectOf, Input, InputOf, Machine, Release};
 use quorate::time::Time;
 
 use crate::generated::dice::Dice;
@@ -28,10 +28,12 @@ pub(super) struct Process<M: Machine> {
 pub(super) struct Effects<M: Machine> {
     now: Time,
     dice: Dice,
-    /// The effects that are not carried out yet. Each waits for all earlier ones.
+    /// The effects that are not carried out yet. Each waits for all earlier ones, but see `has_slow_disk`.
     pub(super) pending: VecDeque<EffectOf<M>>,
     timers: Vec<(Time, M::Timer)>,
     pub(super) max_message_bytes: usize,
+    /// Whether the messages and notices that need no fsync overtake all other pending effects.
+    pub(super) has_slow_disk: bool,
 }
 
 pub(super) enum Output<M: Machine> {
@@ -47,6 +49,7 @@ impl<M: Machine<Entry: Clone>> Process<M> {
             pending: VecDeque::new(),
             timers: Vec::new(),
             max_message_bytes: usize::MAX,
+            has_slow_disk: false,
         };
         Self { id, machine, disk, context, crash_after: None }
     }
@@ -65,7 +68,7 @@ impl<M: Machine<Entry: Clone>> Process<M> {
     /// Carries out effects until one leaves the process.
     pub(super) fn next_output(&mut self, now: Time) -> Option<Output<M>> {
         while self.is_up() {
-            let effect = self.context.pending.pop_front()?;
+            let effect = self.context.take_next()?;
             self.crash_after = self.crash_after.map(|effects| effects - 1);
             match effect {
                 _ if !self.is_up() => {}
@@ -85,10 +88,36 @@ impl<M: Machine<Entry: Clone>> Process<M> {
         None
     }
 
+    /// Prepares a crash in which up to `most` pending records become durable. One fsync covers several steps,
+    /// so the messages and notices between those records are lost.
+    pub(super) fn write_pending(&mut self, most: usize) {
+        if !self.is_up() {
+            return;
+        }
+        let pending = self.context.pending.drain(..);
+        let records =
+            pending.filter_map(|it| if let Effect::Persist(record) = it { Some(record) } else { None });
+        records.take(most).for_each(|record| self.disk.apply(record).expect("each record fits the disk"));
+    }
+
     /// Removes a timer that is due.
     pub(super) fn take_due_timer(&mut self, now: Time) -> Option<M::Timer> {
         let due = self.context.timers.iter().position(|(due, _)| *due <= now).filter(|_| self.is_up())?;
         Some(self.context.timers.remove(due).1)
+    }
+}
+
+impl<M: Machine> Effects<M> {
+    fn take_next(&mut self) -> Option<EffectOf<M>> {
+        let is_immediate = |effect: &EffectOf<M>| {
+            matches!(
+                effect,
+                Effect::Send { release: Release::Immediate, .. }
+                    | Effect::Notify { release: Release::Immediate, .. }
+            )
+        };
+        let overtaking = if self.has_slow_disk { self.pending.iter().position(is_immediate) } else { None };
+        self.pending.remove(overtaking.unwrap_or(0))
     }
 }
 

@@ -18,6 +18,7 @@ use quorate::time::{Delay, Time};
 
 use super::process::{Output, Process, SECOND, TICK};
 use crate::generated::dice::Dice;
+use crate::generated::inputs::record;
 use notebook::{LEVEL_CELL, Notebook, Order, RECALL, Reply, Task};
 
 pub(super) use episodes::{CLIENTS, OPERATIONS};
@@ -182,6 +183,7 @@ impl Group {
     }
 
     fn request(&mut self, node: NodeId, request: Request<Order>) {
+        record(&request);
         self.step(node, Input::Request(request));
     }
 

@@ -2,12 +2,12 @@
 
 mod application;
 mod nodes;
+mod operator;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::commit::tcc::{Config, Message, coordinator, service};
 use quorate::commit::{Outcome, TxId};
-use quorate::either::Either;
 use quorate::either::Notice::{Left, Right};
 use quorate::id::{NodeId, RequestId};
 use quorate::time::Delay;
@@ -16,10 +16,12 @@ use super::process::SECOND;
 use crate::generated::dice::Dice;
 use crate::generated::generator::{Generator, Run};
 use application::{Reservation, Tries};
-use nodes::{Nodes, application, coordinator, service};
+use nodes::{Nodes, application, ask_coordinator, ask_service, coordinator, service};
+use operator::{Operator, misuse};
 
 const SERVICES: [NodeId; 3] = [NodeId(2), NodeId(3), NodeId(4)];
 const C: NodeId = NodeId(1);
+/// The id of all requests but `Cancel`, which has the number of its transaction.
 const ID: RequestId = RequestId(0);
 /// The periods of a reservation and of a retry, in seconds.
 const LAPSE: u32 = 7;
@@ -29,7 +31,7 @@ type Work = u32;
 
 pub(super) const OUTCOMES: Generator = Generator {
     claim: "a transaction of TCC is confirmed or cancelled as a whole",
-    must_reach: &["a run of TCC confirms four reservations"],
+    must_reach: &["a run of TCC confirms four reservations", "an operator abandons a stuck confirmation"],
     run: |run| (0..5).for_each(|_| run_transactions(run)),
 };
 
@@ -45,6 +47,12 @@ pub(super) const CRASHES: Generator = Generator {
     run: |run| run_crash(&mut run.dice()),
 };
 
+pub(super) const OUTAGES: Generator = Generator {
+    claim: "with the default attempts, a confirmation outlasts an outage of an hour",
+    must_reach: &[],
+    run: |run| run_outage(&mut run.dice()),
+};
+
 fn run_transactions(run: &mut Run) {
     let dice = &mut run.dice();
     let mut confirmed = 0;
@@ -56,21 +64,30 @@ fn run_transactions(run: &mut Run) {
     nodes.application.0.values_mut().for_each(|it| it.asks_after_crash = dice.one_in(2));
     // The work of a branch is its place in this list, which has its service and those of its transaction.
     let mut planned = Vec::new();
-    let lost = dice.one_in(3).then(|| dice.pick(&SERVICES));
+    let lost = dice.one_in(2).then(|| dice.pick(&SERVICES));
+    let mut operator = Operator::new(dice);
     for _ in 0..15 {
         run.count_events(15);
         let services = dice.some_of(&SERVICES);
         let branches = services.iter().copied().zip(Work::try_from(planned.len()).unwrap()..).collect();
         planned.extend(services.iter().map(|id| (*id, services.clone())));
-        nodes.request(C, Either::Left(coordinator::Request::Begin { id: ID, branches }));
+        ask_coordinator(&mut nodes, coordinator::Request::Begin { id: ID, branches });
         for _ in 0..3 {
             interfere(&mut nodes, may_release, dice);
-            lost.inspect(|id| give_up(&mut nodes, *id, dice));
+            misuse(&mut nodes, dice);
+            lost.inspect(|id| operator.give_up(&mut nodes, *id, dice));
             nodes.random_events(4);
         }
-        SERVICES.into_iter().filter(|id| lost != Some(*id)).for_each(|id| check_ends(&nodes, id));
+        SERVICES.into_iter().for_each(|id| check_ends(&nodes, id, &operator));
     }
     finish(&mut nodes, lost);
+    judge_decisions(&nodes, lost);
+    let is_damage = |it: &_| {
+        matches!(it, Left(coordinator::Notice::HeuristicDamage { heuristic_outcome: Outcome::Abort, .. }))
+    };
+    if !may_release && nodes.node(C).notices().iter().any(is_damage) {
+        run.reach("an operator abandons a stuck confirmation");
+    }
     for id in SERVICES {
         judge_work(&nodes, id, &planned);
         if lost != Some(id) {
@@ -95,9 +112,11 @@ fn interfere(nodes: &mut Nodes, may_release: bool, dice: &mut Dice) {
     let id = dice.pick(&SERVICES);
     let open = dice.take(&mut coordinator(nodes).transactions().map(|(tx, _)| tx).collect());
     match (dice.roll(0..=19), open) {
-        (0, Some(tx)) => nodes.request(C, Either::Left(coordinator::Request::Cancel { id: ID, tx })),
-        (1 | 2, Some(tx)) => nodes.request(id, Either::Right(service::Request::Retry { tx })),
-        (3..6, Some(tx)) if may_release => nodes.request(id, Either::Right(service::Request::Release { tx })),
+        (0, Some(tx)) => {
+            ask_coordinator(nodes, coordinator::Request::Cancel { id: RequestId(tx.number), tx });
+        }
+        (1 | 2, Some(tx)) => ask_service(nodes, id, service::Request::Retry { tx }),
+        (3..6, Some(tx)) if may_release => ask_service(nodes, id, service::Request::Release { tx }),
         (6 | 7, _) => {
             application(nodes, id).tries =
                 dice.pick(&[Tries::Refuses, Tries::Waits, Tries::ReservesSilently]);
@@ -114,29 +133,17 @@ fn interfere(nodes: &mut Nodes, may_release: bool, dice: &mut Dice) {
 }
 
 /// A transaction ends only after its reservations have. Damage is reported at once, so it may end sooner.
-fn check_ends(nodes: &Nodes, id: NodeId) {
+fn check_ends(nodes: &Nodes, id: NodeId, operator: &Operator) {
     for (&tx, held) in &nodes.application.0[&id].reservations {
         if *held == Reservation::Reserved
+            && !operator.has_dropped(id, tx)
             && nodes.node(C).notices().contains(&Left(coordinator::Notice::Forgotten { tx }))
             && coordinator(nodes).phase(tx).is_none()
         {
-            let damage = coordinator::Notice::HeuristicDamage {
-                tx,
-                participant: id,
-                heuristic_outcome: Outcome::Abort,
-            };
+            let heuristic_outcome = if commits(nodes, tx) { Outcome::Abort } else { Outcome::Commit };
+            let damage = coordinator::Notice::HeuristicDamage { tx, participant: id, heuristic_outcome };
             assert!(nodes.node(C).notices().contains(&Left(damage)), "{id} still reserves {tx}");
         }
-    }
-}
-
-/// An operator gives up on one transaction at a service, which must not affect the other services.
-fn give_up(nodes: &mut Nodes, id: NodeId, dice: &mut Dice) {
-    let Some((tx, _)) = dice.take(&mut coordinator(nodes).transactions().collect()) else { return };
-    match dice.roll(0..=2) {
-        0 => nodes.request(C, Either::Left(coordinator::Request::AbandonService { id: ID, tx, service: id })),
-        1 => nodes.request(id, Either::Right(service::Request::Abandon { tx })),
-        _ => nodes.request(id, Either::Right(service::Request::Forget { tx })),
     }
 }
 
@@ -144,7 +151,7 @@ fn give_up(nodes: &mut Nodes, id: NodeId, dice: &mut Dice) {
 fn finish(nodes: &mut Nodes, lost: Option<NodeId>) {
     nodes.heal();
     if let Some(service) = lost {
-        nodes.request(C, Either::Left(coordinator::Request::WriteOff { id: ID, service }));
+        ask_coordinator(nodes, coordinator::Request::WriteOff { id: ID, service });
     }
     for id in SERVICES {
         application(nodes, id).tries = Tries::Reserves;
@@ -159,15 +166,40 @@ fn finish(nodes: &mut Nodes, lost: Option<NodeId>) {
             nodes.restart(id);
         }
         for (tx, _) in Vec::from_iter(service(nodes, id).transactions()) {
-            nodes.request(id, Either::Right(service::Request::Retry { tx }));
+            ask_service(nodes, id, service::Request::Retry { tx });
         }
     }
     nodes.advance(600 * SECOND);
     assert_eq!(coordinator(nodes).in_flight(), 0, "each transaction ends");
 }
 
+fn commits(nodes: &Nodes, tx: TxId) -> bool {
+    nodes.node(C).notices().contains(&Left(coordinator::Notice::Decided { tx, outcome: Outcome::Commit }))
+}
+
+/// An accepted `Cancel` and the report of a write-off agree with the decisions.
+fn judge_decisions(nodes: &Nodes, lost: Option<NodeId>) {
+    for notice in nodes.node(C).notices() {
+        match notice {
+            Left(coordinator::Notice::Accepted { id }) if *id != ID => {
+                let tx = TxId { coordinator: C, number: id.0 };
+                assert!(!commits(nodes, tx), "{tx} is confirmed after it was cancelled");
+            }
+            Left(coordinator::Notice::WrittenOff { report, .. }) => {
+                assert_eq!(Some(report.participant), lost);
+                for &(tx, outcome) in &report.transactions {
+                    let decided = if commits(nodes, tx) { Outcome::Commit } else { Outcome::Abort };
+                    assert_eq!(outcome, Some(decided), "the report on {tx}");
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
 /// A service tries and confirms its own work, and confirms only what all services have reserved.
 fn judge_work(nodes: &Nodes, id: NodeId, planned: &[(NodeId, Vec<NodeId>)]) {
+    assert_eq!(nodes.application.0[&id].violations, Vec::<String>::new(), "{id}");
     let mut tried = BTreeMap::new();
     for notice in nodes.node(id).notices() {
         match *notice {
@@ -176,6 +208,7 @@ fn judge_work(nodes: &Nodes, id: NodeId, planned: &[(NodeId, Vec<NodeId>)]) {
             }
             Right(service::Notice::Confirm { tx, work, .. }) => {
                 assert_eq!(tried.get(&tx), Some(&work), "{tx}");
+                assert!(commits(nodes, tx), "{id} confirms {tx} without that decision");
                 let (_, services) = &planned[work as usize];
                 assert!(
                     services.iter().all(|it| nodes.application.0[it].reservations.contains_key(&tx)),
@@ -190,14 +223,11 @@ fn judge_work(nodes: &Nodes, id: NodeId, planned: &[(NodeId, Vec<NodeId>)]) {
 /// Returns how many reservations are confirmed.
 fn judge_reservations(nodes: &Nodes, id: NodeId, may_release: bool) -> usize {
     let application = &nodes.application.0[&id];
-    assert_eq!((service(nodes, id).in_flight(), &application.violations), (0, &Vec::new()), "{id}");
-    let commits = |tx| {
-        nodes.node(C).notices().contains(&Left(coordinator::Notice::Decided { tx, outcome: Outcome::Commit }))
-    };
+    assert_eq!(service(nodes, id).in_flight(), 0, "{id}");
     let mut damaged = BTreeSet::<TxId>::new();
     let mut confirmed = 0;
     for (tx, held) in &application.reservations {
-        match (commits(*tx), held) {
+        match (commits(nodes, *tx), held) {
             (true, Reservation::Confirmed) => confirmed += 1,
             (true, Reservation::Released) if may_release => _ = damaged.insert(*tx),
             (false, Reservation::Released) => {}
@@ -254,6 +284,24 @@ fn run_crash(dice: &mut Dice) {
         nodes.advance(LAPSE * SECOND);
         assert_eq!(nodes.application.0[&id].reservations[&tx], expected, "at {:?}", nodes.now);
     }
+}
+
+fn run_outage(dice: &mut Dice) {
+    // The hour takes thousands of steps, and they hardly depend on the seed.
+    if !dice.one_in(8) {
+        return;
+    }
+    let [id, ..] = SERVICES;
+    let tx = TxId { coordinator: C, number: 1 };
+    let mut nodes = nodes::start(&[id], dice.roll(0..=1 << 30), &mut |_| {});
+    nodes.crash(C, 0);
+    application(&mut nodes, id).works = false;
+    nodes.deliver_to(id, C, Message::Try { tx, work: 1 });
+    nodes.deliver_to(id, C, Message::Confirm { tx });
+    nodes.advance(3600 * SECOND);
+    application(&mut nodes, id).works = true;
+    nodes.advance(10 * SECOND);
+    assert_eq!(nodes.application.0[&id].reservations[&tx], Reservation::Confirmed);
 }
 
 fn without_coordinator(max_attempts: u16) -> Nodes {

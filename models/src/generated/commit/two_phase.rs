@@ -11,12 +11,15 @@ use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::machine::Machine;
 use quorate::testing::{Application, Cluster, Node, Random};
 
-use super::databases::{Databases, vary};
+use super::databases::{Databases, misuse, vary};
 use crate::generated::dice::Dice;
 use crate::generated::generator::{Generator, Run};
+use crate::generated::inputs::record;
 
 const COORDINATORS: [NodeId; 2] = [NodeId(1), NodeId(5)];
 const PARTICIPANTS: [NodeId; 3] = [NodeId(2), NodeId(4), NodeId(7)];
+/// `Cancel` and `Query` have the number of their transaction as their id, unless it belongs to the other
+/// coordinator. All other requests have this id.
 const ID: RequestId = RequestId(0);
 
 pub(super) type Site = Either<Coordinator<u32>, participant::Participant<u32>>;
@@ -55,6 +58,11 @@ fn run_transactions(run: &mut Run) {
     }
 }
 
+fn ask(cluster: &mut Cluster<Site, Databases>, coordinator: NodeId, request: Request<u32>) {
+    record(&request);
+    cluster.request(coordinator, Either::Left(request));
+}
+
 struct Nodes {
     cluster: Cluster<Site, Databases>,
     /// The mode of each branch.
@@ -88,17 +96,21 @@ impl Nodes {
         } else {
             Request::Begin { id: ID, mode, branches }
         };
-        self.cluster.request(dice.pick(&COORDINATORS), Either::Left(request));
+        record(&mode);
+        ask(&mut self.cluster, dice.pick(&COORDINATORS), request);
     }
 
     fn interfere(&mut self, dice: &mut Dice) {
         let cluster = &mut self.cluster;
         let node = dice.pick(&PARTICIPANTS);
-        match (dice.roll(0..=19), cluster.application.open_transaction()) {
-            (0, Some(tx)) => cluster.request(tx.coordinator, Either::Left(Request::Cancel { id: ID, tx })),
-            (1, Some(tx)) => {
-                let id = RequestId(tx.number);
-                cluster.request(tx.coordinator, Either::Left(Request::Query { id, tx }));
+        if dice.one_in(3) {
+            misuse(cluster, node, Either::Right, dice);
+        }
+        match (dice.roll(0..=21), cluster.application.open_transaction()) {
+            (0 | 1 | 20 | 21, Some(tx)) => {
+                let asked = dice.pick(&[tx.coordinator, COORDINATORS[0], COORDINATORS[1]]);
+                let id = if asked == tx.coordinator { RequestId(tx.number) } else { ID };
+                ask(cluster, asked, dice.pick(&[Request::Cancel { id, tx }, Request::Query { id, tx }]));
             }
             (2 | 3, _) => {
                 let Some((node, resolve)) = cluster.application.guess(dice) else { return };
@@ -136,7 +148,7 @@ impl Nodes {
 
     fn write_off(&mut self, coordinator: NodeId, participant: NodeId) {
         self.write_offs.push((coordinator, participant));
-        self.cluster.request(coordinator, Either::Left(Request::WriteOff { id: ID, participant }));
+        ask(&mut self.cluster, coordinator, Request::WriteOff { id: ID, participant });
     }
 
     /// The faults end. No running node restarts, because that would hide a lost timer.
@@ -166,7 +178,9 @@ impl Nodes {
         assert_eq!((participant.in_flight(), participant.held_bytes()), (0, 0), "each branch ends");
         self.cluster.take_notices(id);
         for tx in self.cluster.application.judge(id) {
-            self.cluster.request(id, Either::Right(participant::Request::Forget { tx }));
+            let forget = participant::Request::Forget { tx };
+            record(&forget);
+            self.cluster.request(id, Either::Right(forget));
             assert_eq!(self.cluster.take_notices(id), [], "damage is retained until it is forgotten");
         }
     }
@@ -205,11 +219,21 @@ impl Application<Site> for Databases {
         node: &Node<Site>,
         notice: &<Site as Machine>::Notice,
     ) -> Option<<Site as Machine>::Request> {
+        let asked_about = |id: RequestId| {
+            assert_ne!(id, ID, "{} takes another coordinator's transaction for its own", node.id());
+            TxId { coordinator: node.id(), number: id.0 }
+        };
         match *notice {
             either::Notice::Right(ref notice) => return self.on_notice(node.id(), notice).map(Either::Right),
             either::Notice::Left(Notice::Decided { tx, outcome }) => self.learn(tx, outcome),
-            either::Notice::Left(Notice::Status { id, phase: Some(Phase::Decided(outcome)), .. }) => {
-                self.learn(TxId { coordinator: node.id(), number: id.0 }, outcome);
+            either::Notice::Left(Notice::Accepted { id }) => self.learn(asked_about(id), Outcome::Abort),
+            either::Notice::Left(Notice::Status { id, phase: Some(phase), .. }) => {
+                let tx = asked_about(id);
+                match phase {
+                    Phase::Decided(outcome) => self.learn(tx, outcome),
+                    Phase::Collecting => assert_ne!(self.outcomes.get(&tx), Some(&Outcome::Commit), "{tx}"),
+                    Phase::OnePhase => {}
+                }
             }
             either::Notice::Left(Notice::HeuristicDamage { tx, participant, heuristic_outcome }) => {
                 self.damaged(participant, tx, heuristic_outcome);

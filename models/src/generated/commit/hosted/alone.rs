@@ -1,15 +1,15 @@
 //! A coordinator on one node, with three local and two served resources.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use quorate::commit::{Coordinator, Outcome, Participant, TxId, coordinator, participant};
+use quorate::commit::{Coordinator, Message, Outcome, Participant, TxId, coordinator, participant};
 use quorate::durable::Image;
 use quorate::id::{LogId, NodeId, RequestId};
-use quorate::internal::commit::{Error, Main, Request, Slot};
+use quorate::internal::commit::{Error, Main, Notice, Request, Slot};
 
 use super::resources::{Resources, Work};
-use super::site::{Job, Outside, Setup, Site};
+use super::site::{Asked, Job, Outside, Setup, Site};
 use super::told::Told;
 use super::{COORDINATOR, served_setup};
 use crate::generated::commit::process::{SECOND, TICK};
@@ -37,6 +37,8 @@ pub(in super::super) const CALLS: Generator = Generator {
         "a stop dismisses a waiting transaction",
         "finished work is discarded",
         "a receipt outlasts a compaction",
+        "a branch ends its own transaction",
+        "a transaction waits for a congested link",
     ],
     run: |run| (0..2).for_each(|round| run_calls(run, round)),
 };
@@ -49,6 +51,15 @@ pub(in super::super) const QUEUES: Generator = Generator {
 
 pub(in super::super) const REFUSALS: Generator =
     Generator { claim: "a refused transaction leaves nothing behind", must_reach: &[], run: run_refusals };
+
+pub(in super::super) const CLASSES: Generator = Generator {
+    claim: "the stalled prepares of one coordinator do not hold up those of another",
+    must_reach: &[],
+    run: run_classes,
+};
+
+/// The messages that are queued for one node, each with its sender and its receiver.
+type Link = VecDeque<(NodeId, NodeId, Message<Work>)>;
 
 struct Nodes {
     coordinator: Site<Coordinator<Work>>,
@@ -63,8 +74,12 @@ struct Nodes {
 fn run_calls(run: &mut Run, round: u32) {
     let mut nodes = Nodes::new(run.dice());
     let runs_long = round == 0 && nodes.outside.dice.one_in(3);
+    let congested_at = (round == 1).then(|| nodes.outside.dice.below(EVENTS));
     for event in 0..EVENTS {
         run.count_events(1);
+        if congested_at == Some(event) {
+            nodes.congest();
+        }
         nodes.act();
         let may_write_off = !runs_long && event > EVENTS / 2 && nodes.outside.resources.lost.is_empty();
         if may_write_off && nodes.outside.dice.one_in(400) {
@@ -129,35 +144,76 @@ impl Nodes {
         }
     }
 
+    /// For a while, transactions begin faster than the link to one served resource carries their prepares.
+    /// The coordinator may begin a clean stop meanwhile.
+    fn congest(&mut self) {
+        let (name, node) = self.outside.dice.pick(&SERVED);
+        let mut link = Link::new();
+        let drains_at = self.outside.dice.roll(8..=24);
+        heal(&mut self.coordinator, &mut self.outside);
+        self.served.iter_mut().for_each(|site| heal(site, &mut self.outside));
+        for tick in 0..20 {
+            if tick == drains_at {
+                self.coordinator.drain(self.outside.now);
+            }
+            for _ in 0..3 {
+                let other = self.outside.dice.pick(&ALL);
+                let names = if other == name { vec![name] } else { vec![name, other] };
+                let branches = self.outside.resources.plan_any_votes(&names, &mut self.outside.dice);
+                self.coordinator.begin(branches, &mut self.outside);
+            }
+            // The link delivers in order, and carries one prepare in each tick.
+            let prepare = link.iter().position(|it| matches!(it, (.., Message::Prepare { .. })));
+            self.outside.network.extend(link.drain(..prepare.map_or(link.len(), |at| at + 1)));
+            for _ in 0..3 {
+                while self.deliver() {}
+                self.served.iter_mut().for_each(|site| _ = site.complete_all(&mut self.outside));
+                self.coordinator.complete_all(&mut self.outside);
+                self.hold_back(node, &mut link);
+            }
+            self.tick();
+            self.hold_back(node, &mut link);
+        }
+        self.outside.network.extend(link);
+    }
+
+    /// Moves the messages for `node` from the network to the end of `link`.
+    fn hold_back(&mut self, node: NodeId, link: &mut Link) {
+        link.extend(self.outside.network.iter().filter(|(_, to, _)| *to == node).cloned());
+        self.outside.network.retain(|(_, to, _)| *to != node);
+    }
+
+    /// Asks about a recent transaction, or about the one of another coordinator that has the same number.
     fn query(&mut self) {
         let branches = &self.outside.resources.branches;
         let Some(tx) = branches.iter().rev().filter_map(|it| it.tx).nth(self.outside.dice.index(4)) else {
             return;
         };
-        let id = self.coordinator.new_caller(None);
+        let tx = TxId { coordinator: self.outside.dice.pick(&[COORDINATOR, COORDINATOR, NodeId(99)]), ..tx };
+        let id = self.coordinator.new_caller(Asked::Status(tx));
         self.coordinator
             .submit(Request::Coordinator(coordinator::Request::Query { id, tx }), self.outside.now);
     }
 
-    /// An operator decides a branch at a served resource, or forgets a decision that was never made.
+    /// An operator decides a branch at a served resource, or names a transaction that has never begun.
     fn resolve(&mut self, served: usize) {
-        let Outside { dice, resources, now, .. } = &mut self.outside;
-        let (name, _) = SERVED[served];
-        let outcome = dice.pick(&[Outcome::Commit, Outcome::Abort]);
-        let request = match resources.guess(name, outcome) {
-            Some(tx) => participant::Request::Resolve { tx, outcome },
-            None => participant::Request::Forget { tx: TxId { coordinator: COORDINATOR, number: u64::MAX } },
-        };
+        use participant::{Refusal, Request::Forget, Request::Resolve};
         let site = &mut self.served[served];
-        let id = site.new_caller(None);
-        site.submit(Request::Operator(id, request), *now);
+        let tx = TxId { coordinator: COORDINATOR, number: u64::MAX };
+        let (request, reason) = match self.outside.dice.roll(0..=7) {
+            0 => (Forget { tx }, Refusal::NothingToForget),
+            1 => (Resolve { tx, outcome: Outcome::Commit }, Refusal::NotInDoubt),
+            _ => return site.resolve(&mut self.outside),
+        };
+        let id = site.new_caller(Asked::Invalid(reason));
+        site.submit(Request::Operator(id, request), self.outside.now);
     }
 
     fn write_off(&mut self) {
         let name = self.outside.dice.pick(&self.classes[0]);
         self.outside.resources.lost.push(name);
         let participant = self.coordinator.roster.nodes[name];
-        let id = self.coordinator.new_caller(None);
+        let id = self.coordinator.new_caller(Asked::WriteOff(participant));
         let request = coordinator::Request::WriteOff { id, participant };
         self.coordinator.submit(Request::Coordinator(request), self.outside.now);
     }
@@ -231,7 +287,7 @@ impl Nodes {
         let outside = &mut self.outside;
         let site = &mut self.coordinator;
         let branches = outside.resources.plan(&["a"]);
-        outside.resources.branches[branches[0].1 as usize].receipt = Some("the oldest receipt".into());
+        outside.resources.branches[branches[0].1.0].receipt = Some("the oldest receipt".into());
         site.begin(branches, outside);
         site.flush(outside);
         let prepare = site.jobs.pop().expect("an idle resource prepares at once");
@@ -314,7 +370,7 @@ fn run_queue(run: &mut Run) {
     let mut nodes = Nodes::new(run.dice());
     let site = &mut nodes.coordinator;
     let start = nodes.outside.now.after(SECOND);
-    let class = |name: &str| vec![(site.roster.nodes[name], 0)];
+    let class = |name: &str| vec![(site.roster.nodes[name], Work(0))];
     let crowded = class("a");
     let other = class("c");
     let old = site.setup.limits.vote_timeout / 5;
@@ -331,6 +387,24 @@ fn run_queue(run: &mut Run) {
             };
             let refusals = [refuses(&crowded, old), refuses(&crowded, young), refuses(&other, old)];
             assert_eq!(refusals, [waiting >= 1024, false, false], "the refusals while {waiting} wait");
+        }
+    }
+}
+
+/// Two coordinators send a served resource prepares that name the same participants, and that never return.
+fn run_classes(run: &mut Run) {
+    let Nodes { mut served, outside, .. } = Nodes::new(run.dice());
+    let site = &mut served[0];
+    for coordinator in [COORDINATOR, NodeId(99)] {
+        for number in 1..=9 {
+            run.count_events(1);
+            let tx = TxId { coordinator, number };
+            let class = [site.setup.me].into_iter().collect();
+            let notice = Notice::Prepare { slot: Slot::MAIN, tx, work: Work(0), class };
+            let mut actions = Vec::new();
+            site.contract.on_notice(&notice);
+            site.dispatcher.on_notice(notice, outside.now, &mut actions);
+            site.contract.judge(&actions, outside.now);
         }
     }
 }

@@ -25,7 +25,7 @@ pub(super) fn answer_time(vote_timeout: Duration, resources: u32) -> Duration {
 /// A branch that has not ended.
 #[derive(Debug, Default)]
 struct Branch {
-    /// Its participants, and the number of its prepare in the order of arrival.
+    /// Its participants followed by its coordinator, and the number of its prepare in the order of arrival.
     class: Nodes,
     arrival: usize,
     takes_place: bool,
@@ -47,7 +47,8 @@ struct Resource {
 struct Caller {
     since: Time,
     resources: u32,
-    is_admitted: bool,
+    /// When its request was passed to the host.
+    admitted_at: Option<Time>,
     has_id: bool,
     /// Whether one of its resources is written off, so that it never begins.
     is_doomed: bool,
@@ -117,10 +118,8 @@ impl Contract {
     pub(super) fn begin(&mut self, id: RequestId, resources: usize, now: Time) {
         self.has_had_callers = true;
         let resources = resources.try_into().unwrap();
-        self.callers.insert(
-            id,
-            Caller { since: now, resources, is_admitted: false, has_id: false, is_doomed: false },
-        );
+        self.callers
+            .insert(id, Caller { since: now, resources, admitted_at: None, has_id: false, is_doomed: false });
     }
 
     pub(super) fn on_notice(&mut self, notice: &Notice<Work>) {
@@ -131,7 +130,8 @@ impl Contract {
             Notice::Prepare { slot, tx, ref class, .. } => {
                 self.arrivals += 1;
                 let Some(resource) = self.resources.get_mut(&slot) else { return };
-                let new = Branch { class: class.clone(), arrival: self.arrivals, ..Branch::default() };
+                let class = class.iter().copied().chain([tx.coordinator]).collect();
+                let new = Branch { class, arrival: self.arrivals, ..Branch::default() };
                 resource.branches.entry(tx).or_insert(Branch {
                     takes_place: true,
                     awaits_prepare: true,
@@ -253,15 +253,24 @@ impl Contract {
                 resource.count(is_due) == 0 || resource.count(|it| it.is_ending) > 0,
                 "an outcome waits only for other outcomes: {resource:?}"
             );
-            assert!(
-                resource.count(|it| it.awaits_prepare) == 0 || resource.count(|it| it.is_preparing) > 0,
-                "a prepare waits only for other prepares: {resource:?}"
-            );
+            let is_full = resource.count(|it| it.is_preparing) == resource.max_prepares;
+            for waiting in resource.branches.values().filter(|it| it.awaits_prepare) {
+                assert!(
+                    is_full || resource.count(|it| it.is_preparing && it.class == waiting.class) > 0,
+                    "a prepare waits only for its own class, or for a full resource: {resource:?}"
+                );
+            }
         }
         for caller in self.callers.values() {
+            if !caller.has_id && caller.admitted_at.is_some_and(|it| it < now) {
+                self.states.push("a transaction waits for a congested link");
+            }
             let limit = answer_time(self.limits.vote_timeout, caller.resources);
             assert!(now.since(caller.since) <= limit, "{caller:?} is answered in time");
-            assert!(!self.is_stopped || (caller.is_admitted && !caller.has_id), "a stop answers {caller:?}");
+            assert!(
+                !self.is_stopped || (caller.admitted_at.is_some() && !caller.has_id),
+                "a stop answers {caller:?}"
+            );
         }
     }
 
@@ -293,7 +302,7 @@ impl Contract {
 
     fn judge_admission(&mut self, id: RequestId, branches: &[(NodeId, Work)], now: Time) {
         let caller = self.callers.get_mut(&id).expect("an answered request never begins");
-        caller.is_admitted = true;
+        caller.admitted_at = Some(now);
         let slots = branches.iter().filter_map(|(node, _)| Slot::of(*node));
         caller.is_doomed = slots.clone().any(|slot| !self.resources.contains_key(&slot));
         self.states
@@ -335,7 +344,7 @@ impl Contract {
                 has_waited
                     || self.resources.values().filter_map(|it| it.branches.get(tx)).all(|it| it.has_failed)
             }
-            Err(Error::Busy) => has_waited || caller.is_admitted,
+            Err(Error::Busy) => has_waited || caller.admitted_at.is_some(),
             Err(Error::Unknown { .. } | Error::Stopped) => self.is_stopped,
             _ => true,
         };

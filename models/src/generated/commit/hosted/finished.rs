@@ -11,22 +11,27 @@ use crate::encoded::{Encoded, convert};
 use crate::generated::commit::process::DiskOf;
 
 /// Returns whether any work was discarded. The run continues on this disk, and so judges that nothing else is lost.
-pub(super) fn discard<M: Main<Work>>(disk: &mut DiskOf<Host<Work, M>>, slots: &[Slot]) -> bool {
+/// The store has the resources `slots`, of which the next start is configured to run only `running`.
+pub(super) fn discard<M: Main<Work>>(
+    disk: &mut DiskOf<Host<Work, M>>,
+    slots: &[Slot],
+    running: &[Slot],
+) -> bool {
     let before = journals::<M>(disk, slots);
     let last = last_entries(&before);
-    let records = discard_finished(&Encoded(disk), slots).expect("the store is readable");
-    assert_eq!(records.is_none(), last.values().any(|it| has_work(it)), "only unfinished work prevents it");
+    let records = discard_finished(&Encoded(disk), running).expect("the store is readable");
+    let unfinished = Vec::from_iter(last.iter().filter(|(_, it)| has_work(it)).map(|((slot, _), _)| *slot));
+    let is_prevented = unfinished.iter().any(|slot| running.contains(slot));
+    assert_eq!(records.is_none(), is_prevented, "only unfinished work of a running resource prevents it");
+    let has_finished_work =
+        |all: &Journals| all.iter().any(|(slot, it)| has_work(it) && !unfinished.contains(slot));
     let Some(records) = records else { return false };
-    assert_eq!(
-        records.is_empty(),
-        !before.iter().any(|(_, it)| has_work(it)),
-        "only work is a reason to write"
-    );
+    assert_eq!(records.is_empty(), !has_finished_work(&before), "only work is a reason to write");
     for record in &records {
         disk.apply(convert(record)).expect("each record fits the disk");
     }
     let after = journals::<M>(disk, slots);
-    assert!(!after.iter().any(|(_, entry)| has_work(entry)), "no work remains: {after:?}");
+    assert!(!has_finished_work(&after), "no work remains: {after:?}");
     assert_eq!(last_entries(&after), last, "each transaction retains its last entry");
     !records.is_empty()
 }

@@ -30,6 +30,7 @@ use super::{COORDINATOR, served_setup};
 use crate::generated::commit::process::{Output, Process, SECOND, TICK};
 use crate::generated::commit::replica::raft_config;
 use crate::generated::dice::Dice;
+use crate::generated::inputs::record;
 use callers::Callers;
 
 pub(in super::super) use episodes::FORWARDING;
@@ -216,6 +217,7 @@ impl Group {
 
     /// Steps a replica, and carries out its effects. Returns the transactions that it aborts at a resource.
     fn step(&mut self, node: NodeId, input: InputOf<Node>) -> Vec<TxId> {
+        record_input(&input);
         let now = self.outside.now;
         let raft = self.replica(node).raft();
         let term = raft.leader().map(|_| raft.term());
@@ -279,7 +281,10 @@ impl Group {
             Notice::Reported(epoch, step) => (epoch, Task::Reported(step)),
             Notice::Answer(id, result) => {
                 let told = Told::new(result);
-                let work = self.callers.answered(id, told.clone(), self.outside.now);
+                let (question, work) = self.callers.answered(id, told.clone(), self.outside.now);
+                if let Question::Status(tx) = question {
+                    resources.judge_status(tx, &told);
+                }
                 return work.into_iter().for_each(|work| resources.answered(work, &told));
             }
             Notice::Report(event) => {
@@ -437,6 +442,21 @@ impl Group {
         );
         self.notices.clear();
         self.leader().unwrap()
+    }
+}
+
+fn record_input(input: &InputOf<Node>) {
+    match input {
+        Input::Request(request) => {
+            record(request);
+            match request {
+                Request::Ask(_, question) => record(question),
+                Request::Progress(_, progress) => record(progress),
+                _ => {}
+            }
+        }
+        Input::Message { message: Stored::Adapter(PeerMessage::Answered(_, verdict)), .. } => record(verdict),
+        _ => {}
     }
 }
 

@@ -3,15 +3,26 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use quorate::Payload;
 use quorate::commit::{Outcome, TxId, Vote};
 use quorate::id::NodeId;
-use quorate::internal::commit::{Call, CallFailure, CallSuccess, Owner, Slot};
+use quorate::internal::commit::{BranchEnded, Call, CallFailure, CallSuccess, Owner, Slot};
+use serde::{Deserialize, Serialize};
 
-use super::told::{Told, shortened};
+use super::told::{BRANCH_ENDED, Told, shortened};
 use crate::generated::dice::Dice;
+use crate::generated::inputs::record;
 
 /// The number of a branch in [`Resources::branches`].
-pub(super) type Work = u32;
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) struct Work(pub(super) usize);
+
+impl Payload for Work {
+    /// Most work claims to be large, so that a few prepares are enough to congest a link.
+    fn size_bytes(&self) -> usize {
+        if self.0.is_multiple_of(5) { 4 } else { 12 << 10 }
+    }
+}
 
 /// A transaction that only the branches of other owners name.
 const STRANGER: TxId = TxId { coordinator: NodeId(100), number: u64::MAX };
@@ -31,6 +42,10 @@ pub(super) struct Branch {
     pub(super) holds_locks: bool,
     /// An operator's decision, which the participant may have refused or lost.
     pub(super) guess: Option<Outcome>,
+    /// Whether the operator was told that `guess` is durable.
+    is_resolved: bool,
+    /// Whether its prepare has failed with `BranchEnded`, so that its work is applied despite the abort.
+    has_ended_itself: bool,
     /// Whether its caller was told that the transaction has not begun.
     is_barred: bool,
 }
@@ -59,8 +74,8 @@ pub(super) struct Resources {
 impl Resources {
     /// Plans a transaction in which each resource votes yes.
     pub(super) fn plan(&mut self, names: &[&'static str]) -> Vec<(&'static str, Work)> {
-        let first = Work::try_from(self.branches.len()).unwrap();
-        for (&resource, work) in names.iter().zip(first..) {
+        let first = Work(self.branches.len());
+        for (&resource, work) in names.iter().zip(first.0..) {
             let receipt = (work % 8 > 0).then(|| format!("receipt {work}"));
             self.branches.push(Branch {
                 first,
@@ -70,7 +85,7 @@ impl Resources {
                 ..Branch::default()
             });
         }
-        names.iter().copied().zip(first..).collect()
+        names.iter().copied().zip((first.0..).map(Work)).collect()
     }
 
     pub(super) fn plan_any_votes(
@@ -81,7 +96,7 @@ impl Resources {
         let branches = self.plan(names);
         for (_, work) in &branches {
             if dice.one_in(4) {
-                self.branches[*work as usize].vote = dice.pick(&[None, Some(Vote::No), Some(Vote::ReadOnly)]);
+                self.branches[work.0].vote = dice.pick(&[None, Some(Vote::No), Some(Vote::ReadOnly)]);
             }
         }
         branches
@@ -89,8 +104,8 @@ impl Resources {
 
     /// All branches of the transaction that has `work`.
     pub(super) fn siblings(&self, work: Work) -> impl Iterator<Item = &Branch> {
-        let first = self.branches[work as usize].first;
-        self.branches[first as usize..].iter().take_while(move |it| it.first == first)
+        let first = self.branches[work.0].first;
+        self.branches[first.0..].iter().take_while(move |it| it.first == first)
     }
 
     pub(super) fn find(&self, resource: &str, tx: TxId) -> Option<&Branch> {
@@ -106,11 +121,12 @@ impl Resources {
         call: &Call<Work>,
         receipt: Option<&str>,
     ) {
+        record(call);
         assert_ne!(tx, STRANGER, "a scan leaves the branches of other owners alone");
         let outcome = match call {
             Call::Prepare(work) => return self.begin_prepare(resource, owner, tx, **work),
             Call::Commit(work) => {
-                let branch = &self.branches[**work as usize];
+                let branch = &self.branches[work.0];
                 assert_eq!((branch.resource, branch.tx), (resource, Some(tx)), "a commit has its own work");
                 if branch.holds_locks && !self.lacks_receipts {
                     assert_eq!(receipt, branch.receipt.as_deref(), "a commit has the receipt of {branch:?}");
@@ -122,6 +138,9 @@ impl Resources {
         let branch = self.find(resource, tx);
         assert!(branch.is_none_or(|it| it.owner == Some(owner)), "the id of {branch:?} never changes");
         assert!(receipt.is_none() || receipt == branch.and_then(|it| it.receipt.as_deref()), "{receipt:?}");
+        if let Some(resolved) = branch.filter(|it| it.is_resolved && it.holds_locks) {
+            assert_eq!(resolved.guess, Some(outcome), "an accepted decision holds: {resolved:?}");
+        }
         if branch.is_none_or(|it| it.guess != Some(outcome)) {
             self.learn(tx, outcome);
         }
@@ -133,9 +152,12 @@ impl Resources {
             let is_awaited = !self.has_parallel_prepares && other.resource < resource && !other.has_agreed;
             assert!(!is_awaited, "{tx} prepares in the order of the names: {other:?}");
         }
-        let branch = &mut self.branches[work as usize];
+        let branch = &mut self.branches[work.0];
         assert_eq!((branch.resource, branch.tx), (resource, None), "one prepare, at its own resource");
         assert!(!branch.is_barred, "a refused transaction never runs: {branch:?}");
+        let branch_id = owner.branch(tx);
+        assert_eq!(branch_id.to_string(), id(owner, tx), "the text of a branch id");
+        assert_eq!((branch_id.tx(), branch_id.is_shared()), (tx, owner.is_shared));
         branch.tx = Some(tx);
         branch.owner = Some(owner);
     }
@@ -155,8 +177,13 @@ impl Resources {
         let branch = branch.expect("the prepare has begun");
         branch.holds_locks = matches!(branch.vote, None | Some(Vote::Yes));
         branch.has_agreed = matches!(branch.vote, Some(Vote::Yes | Vote::ReadOnly));
-        let vote = branch.vote.ok_or_else(|| failure(cause_of(**work)))?;
-        Ok(CallSuccess { vote, receipt: branch.receipt.clone() })
+        if let Some(vote) = branch.vote {
+            record(&vote);
+            return Ok(CallSuccess { vote, receipt: branch.receipt.clone() });
+        }
+        let cause = cause_of(**work);
+        branch.has_ended_itself = cause.contains(BRANCH_ENDED);
+        Err(if cause == BRANCH_ENDED { CallFailure(Arc::new(BranchEnded)) } else { failure(cause) })
     }
 
     pub(super) fn list(&self, resource: &str, owner: Owner, is_survey: bool) -> Listing {
@@ -194,7 +221,7 @@ impl Resources {
             Told::Unknown(_) => return,
             _ => {
                 assert!(self.siblings(work).all(|it| it.tx.is_none()), "{told:?} means that nothing has run");
-                let first = self.branches[work as usize].first;
+                let first = self.branches[work.0].first;
                 return self
                     .branches
                     .iter_mut()
@@ -209,8 +236,26 @@ impl Resources {
         self.learn(tx, outcome);
     }
 
+    /// A retry would apply the work of a branch that has ended itself a second time. So if that has happened
+    /// at one of the `local` resources by the time of the answer, the answer must say so. Returns whether it
+    /// has.
+    pub(super) fn judge_retry(&self, work: Work, told: &Told, local: &[&str]) -> bool {
+        let ended = self.siblings(work).find(|it| it.has_ended_itself && local.contains(&it.resource));
+        assert!(ended.is_none() || told.may_have_run(), "{told:?} hides that {ended:?} has ended itself");
+        ended.is_some()
+    }
+
+    /// A status agrees with the outcome. A resource may abort before its coordinator knows, but never commit.
+    pub(super) fn judge_status(&mut self, tx: TxId, told: &Told) {
+        match told {
+            Told::Decided(outcome, _) => self.learn(tx, *outcome),
+            Told::Undecided => assert_ne!(self.outcomes.get(&tx), Some(&Outcome::Commit), "{tx} is decided"),
+            _ => {}
+        }
+    }
+
     fn judge_blame(&self, work: Work, name: &str, cause: Option<String>) {
-        let mut branches = self.siblings(work).zip(self.branches[work as usize].first..);
+        let mut branches = self.siblings(work).zip((self.branches[work.0].first.0..).map(Work));
         let (branch, work) = branches.find(|(it, _)| it.resource == name).expect("a resource of the caller");
         assert!(matches!(branch.vote, None | Some(Vote::No)), "an abort blames {branch:?}");
         let expected = branch.vote.is_none().then(|| shortened(cause_of(work)));
@@ -227,6 +272,17 @@ impl Resources {
         branch.tx
     }
 
+    /// The operator gets the answer to a [`guess`](Self::guess). A refused decision must have no effect.
+    pub(super) fn guess_answered(&mut self, resource: &str, tx: TxId, told: &Told) {
+        let branch = self.branches.iter_mut().rfind(|it| it.tx == Some(tx) && it.resource == resource);
+        let branch = branch.expect("the branch of the guess");
+        match told {
+            Told::Handled => branch.is_resolved = true,
+            Told::NotResolved(_) => branch.guess = None,
+            _ => panic!("{told:?} is no answer to an operator's decision"),
+        }
+    }
+
     /// A branch that holds locks at a resource that is not lost.
     pub(super) fn unfinished(&self) -> Option<&Branch> {
         self.branches.iter().find(|it| it.holds_locks && !self.lost.contains(&it.resource))
@@ -234,9 +290,14 @@ impl Resources {
 }
 
 /// The error of a prepare. Some are too long for a message, and their limit falls inside a letter or between two.
-pub(super) fn cause_of(work: Work) -> String {
-    let padding = if work.is_multiple_of(2) { 300 } else { 0 };
-    format!("{work}{}", "é".repeat(padding))
+/// Some are `BranchEnded`, alone or inside the text of another error.
+pub(super) fn cause_of(Work(number): Work) -> String {
+    let padding = "é".repeat(if number.is_multiple_of(2) { 300 } else { 0 });
+    match number % 6 {
+        0 => format!("{number}: {BRANCH_ENDED}{padding}"),
+        3 => BRANCH_ENDED.to_owned(),
+        _ => format!("{number}{padding}"),
+    }
 }
 
 pub(super) fn failure(text: String) -> CallFailure {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use quorate::commit::{Config, Message, Mode, Outcome, TxId, coordinator};
+use quorate::commit::{Config, Message, Mode, Outcome, TxId, coordinator, participant};
 use quorate::id::{NodeId, RequestId};
 use quorate::internal::commit::{
     Action, AfterReport, Call, CallLimits, Catalog, Dispatcher, Host, Main, Notice, Owner, Request, Roster,
@@ -17,6 +17,7 @@ use super::resources::{Listing, Resources, Work, failure};
 use super::told::Told;
 use crate::generated::commit::process::{DiskOf, Output, Process};
 use crate::generated::dice::Dice;
+use crate::generated::inputs::record;
 
 /// All that outlasts the crash of a node.
 pub(super) struct Outside {
@@ -49,6 +50,18 @@ pub(super) enum Job {
     Reported(AfterReport),
 }
 
+/// A request that waits for its answer.
+#[derive(Debug, PartialEq)]
+pub(super) enum Asked {
+    /// A transaction, with the work of one of its branches unless it has none.
+    Run(Option<Work>),
+    Status(TxId),
+    WriteOff(NodeId),
+    Resolve(TxId),
+    /// An operator's request that must be refused for this reason.
+    Invalid(participant::Refusal),
+}
+
 pub(super) struct Site<M: Main<Work>> {
     pub(super) setup: Setup,
     pub(super) process: Process<Host<Work, M>>,
@@ -57,12 +70,11 @@ pub(super) struct Site<M: Main<Work>> {
     pub(super) roster: Arc<Roster>,
     names: BTreeMap<Slot, &'static str>,
     pub(super) jobs: Vec<Job>,
-    /// The requests without an answer, each with the work of its transaction.
-    pub(super) callers: BTreeMap<RequestId, Option<Work>>,
+    pub(super) callers: BTreeMap<RequestId, Asked>,
     pub(super) last_answer: Option<Told>,
     requests: u64,
-    /// The transactions that the coordinator has not forgotten.
-    open: BTreeSet<TxId>,
+    /// The transactions that the coordinator has not forgotten, each with its outcome once that is announced.
+    open: BTreeMap<TxId, Option<Outcome>>,
     pub(super) is_draining: bool,
     pub(super) is_drained: bool,
 }
@@ -101,10 +113,11 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
             callers: BTreeMap::new(),
             last_answer: None,
             requests: 0,
-            open: BTreeSet::new(),
+            open: BTreeMap::new(),
             is_draining: false,
             is_drained: false,
         };
+        site.process.context.has_slow_disk = true;
         site.attach_resources(&config, outside);
         site.process.step(Input::Start, outside.now);
         site
@@ -149,10 +162,12 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
                 outside.late_calls.push((self.names[&slot], tx, call));
             }
         }
+        self.process.write_pending(outside.dice.pick(&[0, 0, 1, 2, 99]));
         let mut disk = std::mem::take(&mut self.process.disk);
         if outside.dice.one_in(2) {
             let slots = Vec::from_iter(self.names.keys().copied());
-            let is_discarded = super::finished::discard::<M>(&mut disk, &slots);
+            let running = outside.dice.some_of(&slots);
+            let is_discarded = super::finished::discard::<M>(&mut disk, &slots, &running);
             outside.states.extend(is_discarded.then_some("finished work is discarded"));
         }
         *self = Self::start(self.setup.clone(), disk, outside);
@@ -212,9 +227,9 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
     }
 
     /// The id for a request that must be answered.
-    pub(super) fn new_caller(&mut self, work: Option<Work>) -> RequestId {
+    pub(super) fn new_caller(&mut self, asked: Asked) -> RequestId {
         self.requests += 1;
-        self.callers.insert(RequestId(self.requests), work);
+        self.callers.insert(RequestId(self.requests), asked);
         RequestId(self.requests)
     }
 
@@ -223,7 +238,7 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
             return;
         }
         let ordered = self.roster.order(branches.clone()).expect("each name is known");
-        let id = self.new_caller(branches.first().map(|(_, work)| *work));
+        let id = self.new_caller(Asked::Run(branches.first().map(|(_, work)| *work)));
         let now = outside.now;
         self.contract.begin(id, branches.len(), now);
         self.dispatch(outside, &mut |dispatcher, out| {
@@ -234,7 +249,7 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
 
     pub(super) fn drain(&mut self, now: Time) {
         self.is_draining = true;
-        self.process.step(Input::Request(Request::Drain), now);
+        self.submit(Request::Drain, now);
     }
 
     /// Ends a job. A prepare fails only if that is planned.
@@ -261,6 +276,7 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
                 self.dispatch(outside, &mut |dispatcher, out| dispatcher.listed(slot, ids.clone(), now, out));
             }
             Job::Reported(step) => {
+                record(&step);
                 if let AfterReport::AbortOrphan(slot, tx) = step {
                     self.contract.instruct(slot, tx);
                 }
@@ -304,8 +320,8 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
                 Action::Reported(step) => self.jobs.push(Job::Reported(step)),
                 Action::Answer(id, result) => {
                     let told = Told::new(result);
-                    let work = self.callers.remove(&id).expect("each request is answered once");
-                    work.inspect(|work| outside.resources.answered(*work, &told));
+                    let asked = self.callers.remove(&id).expect("each request is answered once");
+                    self.judge_answer(&asked, &told, outside);
                     self.last_answer = Some(told);
                 }
                 Action::Drained => {
@@ -320,7 +336,16 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
         }
     }
 
+    /// An operator decides the latest branch that holds locks at this served resource, if there is one.
+    pub(super) fn resolve(&mut self, outside: &mut Outside) {
+        let outcome = outside.dice.pick(&[Outcome::Commit, Outcome::Abort]);
+        let Some(tx) = outside.resources.guess(self.setup.names[0], outcome) else { return };
+        let id = self.new_caller(Asked::Resolve(tx));
+        self.submit(Request::Operator(id, participant::Request::Resolve { tx, outcome }), outside.now);
+    }
+
     pub(super) fn submit(&mut self, request: Request<Work>, now: Time) {
+        record(&request);
         let declined = match request.clone() {
             Request::Decline { tx, reason } => Some(Message::Declined { tx, reason }),
             _ => None,
@@ -350,6 +375,39 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
         assert!(receives(Host::<Work, M>::CAPABILITIES), "a new peer gets {message:?}");
     }
 
+    fn judge_answer(&self, asked: &Asked, told: &Told, outside: &mut Outside) {
+        let resources = &mut outside.resources;
+        match *asked {
+            Asked::Run(None) => assert!(!matches!(told, Told::Committed(_)), "nothing can commit"),
+            Asked::Run(Some(work)) => {
+                resources.answered(work, told);
+                if resources.judge_retry(work, told, &self.setup.names) {
+                    outside.states.insert("a branch ends its own transaction");
+                }
+            }
+            // Notices keep their order, so those before the answer determine it.
+            Asked::Status(tx) => match (self.open.get(&tx), told) {
+                (None, Told::Forgotten) | (Some(None), Told::Undecided) => {}
+                (Some(Some(announced)), Told::Decided(outcome, awaited)) if announced == outcome => {
+                    let mut holders = self.awaited_commits(resources).filter(|(other, _)| *other == tx);
+                    let unnamed = holders.find(|(_, name)| {
+                        !resources.lost.contains(name) && !awaited.iter().any(|it| it == name)
+                    });
+                    assert_eq!(unnamed, None, "{told:?} names each resource that has yet to commit");
+                }
+                (known, _) => panic!("{told:?} is not the status of {tx}, which is {known:?}"),
+            },
+            Asked::WriteOff(node) => {
+                assert!(
+                    matches!(told, Told::Report(it, _) if *it == node),
+                    "{told:?} is no report on {node}"
+                );
+            }
+            Asked::Resolve(tx) => resources.guess_answered(self.setup.names[0], tx, told),
+            Asked::Invalid(reason) => assert_eq!(*told, Told::NotResolved(reason)),
+        }
+    }
+
     fn judge_notice(&mut self, notice: &Notice<Work>, resources: &mut Resources) {
         use coordinator::Notice::{Begun, Decided, Forgotten, WrittenOff};
         match *notice {
@@ -364,9 +422,9 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
                 assert!(!is_local || !has_agreed, "{tx} does not blame {name}, which has agreed");
                 resources.learn(tx, Outcome::Abort);
             }
-            Notice::Coordinator(Begun { tx, .. }) => _ = self.open.insert(tx),
+            Notice::Coordinator(Begun { tx, .. }) => _ = self.open.insert(tx, None),
             Notice::Coordinator(Decided { tx, outcome }) => {
-                self.open.insert(tx);
+                self.open.insert(tx, Some(outcome));
                 resources.learn(tx, outcome);
             }
             Notice::Coordinator(Forgotten { tx }) => {

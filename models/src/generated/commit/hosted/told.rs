@@ -6,6 +6,11 @@ use quorate::id::NodeId;
 use quorate::internal::commit::{Answer, Error, Status};
 use quorate::retryable::Retryable;
 
+use crate::generated::inputs::record;
+
+/// The text of `BranchEnded`. Nodes of other releases recognise the error by it, so it must not change.
+pub(super) const BRANCH_ENDED: &str = "the statements ended their transaction: remove COMMIT or ROLLBACK";
+
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Told {
     Committed(TxId),
@@ -29,6 +34,10 @@ pub(super) enum Told {
 impl Told {
     /// Also judges the advice on retries that an error gives.
     pub(super) fn new(result: Result<Answer, Error>) -> Self {
+        result.as_ref().map_or_else(record, record);
+        if let Ok(Answer::Status(status)) = &result {
+            record(status);
+        }
         let error = match result {
             Ok(Answer::Committed(tx)) => return Self::Committed(tx),
             Ok(Answer::Status(Status::Undecided)) => return Self::Undecided,
@@ -56,12 +65,20 @@ impl Told {
             Error::NoLeader => Self::NoLeader,
             other => panic!("no reference expects {other:?}"),
         };
-        assert_eq!(advice, (matches!(told, Self::Unknown(_)), told.is_transient()), "advice on {told:?}");
+        assert_eq!(advice, (told.may_have_run(), told.is_transient()), "advice on {told:?}");
         told
     }
 
-    const fn is_transient(&self) -> bool {
+    pub(super) fn may_have_run(&self) -> bool {
         match self {
+            Self::Aborted { cause: Some(cause), .. } => cause.contains(BRANCH_ENDED),
+            other => matches!(other, Self::Unknown(_)),
+        }
+    }
+
+    fn is_transient(&self) -> bool {
+        match self {
+            Self::Aborted { .. } if self.may_have_run() => false,
             Self::Aborted { resource: Some(_), cause: None, .. } => false,
             Self::Aborted { .. } | Self::Unknown(_) | Self::Busy | Self::Stopped | Self::NoLeader => true,
             _ => false,

@@ -15,6 +15,7 @@ use super::notebook::{Line, Notebook, Order, Task};
 use super::{CLIENT, COMMAND_BYTES, FIRST, Group, MACHINE, MESSAGE_BYTES, Notice};
 use crate::generated::commit::process::{Output, Process, SECOND, TICK};
 use crate::generated::generator::{Generator, Run};
+use crate::generated::inputs::record;
 
 const ORDER: RequestId = RequestId(8);
 const OTHER_ORDER: RequestId = RequestId(9);
@@ -36,7 +37,7 @@ fn run_episodes(run: &mut Run) {
     let first_level = group.level;
     let leader = group.rest();
     group.expect_write(leader);
-    let mut episodes: [fn(&mut Group, NodeId); 15] = [
+    let mut episodes: [fn(&mut Group, NodeId); 16] = [
         Group::read,
         Group::overload,
         Group::overload,
@@ -46,6 +47,7 @@ fn run_episodes(run: &mut Run) {
         Group::upgrade,
         Group::transfer,
         Group::replace,
+        Group::remove_needed_voter,
         Group::retire,
         Group::fail_recovery,
         Group::repair,
@@ -94,9 +96,11 @@ impl Group {
         self.replies().iter().any(|reply| reply.id == id)
     }
 
+    #[track_caller]
     fn expect_write(&mut self, leader: NodeId) {
         let id = self.order(leader, write(line(20)));
-        assert!(self.wait_until(SECOND, &|group| group.is_answered(id)), "an idle leader commits a write");
+        let is_answered = self.wait_until(SECOND, &|group| group.is_answered(id));
+        assert!(is_answered, "an idle leader commits a write, but the notices are {:?}", self.notices);
     }
 
     fn read(&mut self, leader: NodeId) {
@@ -231,9 +235,10 @@ impl Group {
     }
 
     fn disturb(&mut self, _: NodeId) {
+        let mut retired = None;
         for _ in 0..120 {
             let node = self.dice.pick(&self.nodes());
-            match self.dice.roll(0..=39) {
+            match self.dice.roll(0..=42) {
                 _ if !self.replicas[&node].is_up() => self.restart(node),
                 0..16 => {
                     let lines = vec![line(60); self.dice.index(4)];
@@ -247,12 +252,24 @@ impl Group {
                 35 | 36 => self.isolated = self.dice.one_in(2).then_some(node),
                 37 => self.replicas.get_mut(&node).unwrap().crash_after = Some(self.dice.roll(1..=20)),
                 38 => self.restart(node),
+                39 if retired.is_none() => {
+                    retired = Some(node);
+                    self.request(node, Request::Retire);
+                }
+                // A new address puts a membership entry between the records, and changes no majority.
+                40 | 41 => {
+                    let address = vec![self.dice.pick(&[1, 2, 3])].into();
+                    let changes = vec![MemberChange::Move { node, address }];
+                    let leader = self.leader().unwrap_or(node);
+                    self.request(leader, Request::ChangeMembers { id: ORDER, changes });
+                }
                 _ => {
                     let to = self.dice.pick(&self.nodes());
                     self.request(node, Request::TransferLeadership { id: ORDER, to });
                 }
             }
         }
+        retired.inspect(|node| self.restart(*node));
         // Elections and transfers that have begun end.
         self.rest();
         self.wait(2 * SECOND);
@@ -380,6 +397,21 @@ impl Group {
         self.members.insert(new, member);
         self.members.remove(&old);
         self.replicas.remove(&old);
+    }
+
+    /// One follower has just been cut off, so the group would lose its majority without the other one.
+    fn remove_needed_voter(&mut self, leader: NodeId) {
+        let silent = self.follower(leader);
+        let node = self.nodes().into_iter().find(|it| ![leader, silent].contains(it)).unwrap();
+        self.isolated = Some(silent);
+        let change = self.dice.pick(&[MemberChange::Remove { node }, MemberChange::Demote { node }]);
+        self.request(leader, Request::ChangeMembers { id: ORDER, changes: vec![change] });
+        self.settle();
+        self.expect_write(leader);
+        let reason = Refusal::MemberChange(ChangeError::NoLiveMajority(silent));
+        self.wait(self.replica(leader).raft().config().disk_timeout);
+        self.expect_notice(leader, &Notice::Refused { id: ORDER, reason });
+        self.expect_write(leader);
     }
 
     fn retire(&mut self, leader: NodeId) {
@@ -528,11 +560,15 @@ fn run_client(run: &mut Run) {
     let group = on_raft::Group { machine_id: MACHINE, replicas: replicas.clone().into() };
     let client = Client::recover(((CLIENT, true), group), &Image::default(), 0).expect("a client recovers");
     let mut process = Process::new(CLIENT, client, Image::default(), dice.fork());
+    let request = |process: &mut Process<Client>, request| {
+        record(&request);
+        process.step(Input::Request(request), Time::ZERO);
+    };
     for id in 0..20 {
         run.count_events(1);
         if dice.one_in(3) {
             replicas = dice.some_of(&all);
-            process.step(Input::Request(ClientRequest::SetReplicas(replicas.clone())), Time::ZERO);
+            request(&mut process, ClientRequest::SetReplicas(replicas.clone()));
         }
         let from = dice.pick(&all);
         process.step(Input::Message { from, message: Message::ChunkSaved }, Time::ZERO);
@@ -540,7 +576,7 @@ fn run_client(run: &mut Run) {
             Input::Message { from, message: Message::Inner(Order { id, task: Task::Echo }) },
             Time::ZERO,
         );
-        process.step(Input::Request(ClientRequest::Inner(Order { id, task: Task::Relay })), Time::ZERO);
+        request(&mut process, ClientRequest::Inner(Order { id, task: Task::Relay }));
         let mut receivers = Vec::new();
         let mut replies = Vec::new();
         while let Some(output) = process.next_output(Time::ZERO) {

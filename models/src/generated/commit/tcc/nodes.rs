@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate::commit::tcc::{Config, Coordinator, Member, Service};
+use quorate::commit::tcc::{self, Config, Coordinator, Member, Service};
 use quorate::either::Either;
 use quorate::either::Notice::Right;
 use quorate::id::{ClusterId, NodeId};
@@ -12,6 +12,7 @@ use quorate::testing::{self, Cluster, Node, Random};
 
 use super::application::Application;
 use super::{C, Work};
+use crate::generated::inputs::record;
 
 type Site = Either<Coordinator<Work>, Service<Work>>;
 type Notice = <Site as Machine>::Notice;
@@ -25,12 +26,12 @@ pub(super) struct Applications(pub(super) BTreeMap<NodeId, Application>);
 impl testing::Application<Site> for Applications {
     fn on_notice(&mut self, node: &Node<Site>, notice: &Notice) -> Option<Request> {
         let Right(notice) = notice else { return None };
-        self.0.get_mut(&node.id())?.answer(notice).map(Either::Right)
+        self.0.get_mut(&node.id())?.answer(notice).inspect(record).map(Either::Right)
     }
 
     fn on_restart(&mut self, node: &Node<Site>) -> Vec<Request> {
         let found = self.0.get(&node.id()).map(Application::found).unwrap_or_default();
-        found.into_iter().map(Either::Right).collect()
+        found.into_iter().inspect(record).map(Either::Right).collect()
     }
 }
 
@@ -49,6 +50,16 @@ pub(super) fn start(services: &[NodeId], seed: u32, configure: &mut dyn FnMut(&m
         }));
     }
     nodes
+}
+
+pub(super) fn ask_coordinator(nodes: &mut Nodes, request: tcc::coordinator::Request<Work>) {
+    record(&request);
+    nodes.request(C, Either::Left(request));
+}
+
+pub(super) fn ask_service(nodes: &mut Nodes, id: NodeId, request: tcc::service::Request) {
+    record(&request);
+    nodes.request(id, Either::Right(request));
 }
 
 pub(super) fn coordinator(nodes: &Nodes) -> &Coordinator<Work> {

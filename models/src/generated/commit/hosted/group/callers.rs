@@ -207,12 +207,12 @@ impl Callers {
         }
     }
 
-    /// Returns the work of the caller's transaction.
-    pub(super) fn answered(&mut self, id: RequestId, told: Told, now: Time) -> Option<Work> {
+    /// Returns the caller's question, and the work of its transaction.
+    pub(super) fn answered(&mut self, id: RequestId, told: Told, now: Time) -> (Question, Option<Work>) {
         let caller = self.waiting.remove(&id).expect("each request is answered once");
         assert!(caller.allows(&told, now), "{told:?} at {now:?} is no answer for {caller:?}");
         self.answers.insert(id, told);
-        caller.work
+        (caller.question, caller.work)
     }
 
     /// Requires that `node` has passed on each answer that it has received.

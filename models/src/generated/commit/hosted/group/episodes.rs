@@ -89,9 +89,12 @@ impl Group {
     }
 
     fn expect_answer(&mut self, question: Question, expected: &Told) {
+        // At least one of the two replicas forwards the question.
         let node = self.any_node();
-        let id = self.ask(node, question.clone(), None);
-        assert_eq!(self.answer(id), *expected, "the answer to {question:?}");
+        for node in [node, self.follower(node)] {
+            let id = self.ask(node, question.clone(), None);
+            assert_eq!(self.answer(id), *expected, "the answer to {question:?} at {node}");
+        }
     }
 
     fn transfer(&mut self, leader: NodeId, to: NodeId) {
@@ -113,7 +116,7 @@ impl Group {
                 } else {
                     shortened(cause_of(work))
                 };
-                match self.outside.resources.branches[work as usize].vote {
+                match self.outside.resources.branches[work.0].vote {
                     None => Some((Some(name.to_owned()), Some(cause))),
                     Some(Vote::No) => Some((Some(name.to_owned()), None)),
                     Some(_) => None,
@@ -121,6 +124,7 @@ impl Group {
             };
             let blamed = Vec::from_iter(branches.iter().filter_map(blame));
             let told = self.answer(id);
+            self.outside.resources.judge_retry(branches[0].1, &told, &SHARED);
             let is_right = match told.clone() {
                 Told::Committed(_) => blamed.is_empty(),
                 Told::Aborted { resource, cause, awaited: None, .. } => blamed.contains(&(resource, cause)),
@@ -132,8 +136,8 @@ impl Group {
 
     fn refuse_requests(&mut self, leader: NodeId) {
         let run = |branches: &[(&str, Work)]| Question::Run(packed(branches));
-        self.expect_answer(run(&[("a", 0), ("x", 0)]), &Told::NoSuchResource("x".into()));
-        self.expect_answer(run(&[("c", 0), ("c", 0)]), &Told::DuplicateResource("c".into()));
+        self.expect_answer(run(&[("a", Work(0)), ("x", Work(0))]), &Told::NoSuchResource("x".into()));
+        self.expect_answer(run(&[("c", Work(0)), ("c", Work(0))]), &Told::DuplicateResource("c".into()));
         self.expect_answer(run(&[]), &Told::Refused(Refusal::NoParticipants));
         let unreadable = vec![("a".into(), Vec::new()), (SERVED.0.into(), Vec::new())];
         self.expect_answer(Question::Run(unreadable), &Told::Refused(Refusal::Unreadable));
@@ -227,8 +231,9 @@ impl Group {
         }
         self.faults.prepares_hang = true;
         let mut last = ORDER;
+        let asked = self.any_node();
         for _ in 0..6 {
-            last = self.run_agreeing(leader, &[SHARED[0]]);
+            last = self.run_agreeing(asked, &[SHARED[0]]);
             self.settle();
         }
         let max_calls = self.options.setup.limits.max_calls;
@@ -469,6 +474,6 @@ impl Group {
         let to = self.follower(leader);
         self.transfer(leader, to);
         self.expect_answer(Question::WriteOff(name.into()), &told);
-        self.expect_answer(Question::Run(packed(&[(name, 0)])), &Told::WrittenOff(name.into()));
+        self.expect_answer(Question::Run(packed(&[(name, Work(0))])), &Told::WrittenOff(name.into()));
     }
 }

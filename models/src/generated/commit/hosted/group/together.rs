@@ -1,9 +1,9 @@
 //! All dimensions of a replicated coordinator in one run: new options at each start, and each fault and act of an operator at any time.
 
-use quorate::commit::{Mode, Outcome, participant};
-use quorate::id::NodeId;
-use quorate::internal::commit::Request::Operator;
+use quorate::commit::Mode;
+use quorate::id::{NodeId, RequestId};
 use quorate::internal::commit_on_raft::{HostedConfig, Question, Request};
+use quorate::raft::{self, MemberChange};
 
 use super::{Group, NODES, SERVED, SHARED};
 use crate::generated::commit::process::SECOND;
@@ -81,12 +81,16 @@ impl Group {
                 self.outside.resources.lost.push(SHARED[1]);
                 self.ask(node, Question::WriteOff(SHARED[1].into()), None);
             }
-            24..28 => {
-                let outcome = dice.pick(&[Outcome::Commit, Outcome::Abort]);
-                let Some(tx) = self.outside.resources.guess(SERVED.0, outcome) else { return };
-                let id = self.served.new_caller(None);
-                self.served
-                    .submit(Operator(id, participant::Request::Resolve { tx, outcome }), self.outside.now);
+            24..28 => self.served.resolve(&mut self.outside),
+            // A new address puts a membership entry between the records, and changes no majority.
+            28..31 => {
+                let changes = vec![MemberChange::Move { node, address: vec![dice.pick(&[1, 2, 3])].into() }];
+                let leader = self.leader().unwrap_or(node);
+                self.request(leader, Request::ChangeMembers { id: RequestId(u64::MAX), changes });
+            }
+            31 if self.replica(node).raft().commit().0 > 0 => {
+                let index = self.replica(node).raft().commit().0;
+                self.request(node, Request::Damaged { log: raft::LOG, index });
             }
             _ => {}
         }
