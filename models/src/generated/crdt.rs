@@ -23,6 +23,7 @@ mod releases;
 mod starts;
 mod transfers;
 
+use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
 
 use quorate::clock::Epoch;
@@ -36,6 +37,7 @@ use serde::de::DeserializeOwned;
 
 use super::dice::Dice;
 use super::generator::{Generator, Run};
+use super::inputs::record;
 use network::{ID, Network, Peer, encoded};
 
 pub(super) const GENERATORS: &[Generator] = &[
@@ -53,6 +55,7 @@ pub(super) const GENERATORS: &[Generator] = &[
     backups::RETURNS,
     backups::SOLE_MEMBERS,
     members::DECISIONS,
+    members::CROWDS,
     members::COPIES,
     lists::ORDER,
     lists::RUNS,
@@ -116,23 +119,28 @@ fn weight(value: &impl Hash) -> usize {
     scale.0
 }
 
-impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
+impl<S: DotStore<Op: Debug> + Serialize + DeserializeOwned> Network<S> {
     /// The options of the next start of a node.
     fn options(&mut self, node: usize) -> &mut Config {
         std::sync::Arc::make_mut(&mut self.peers[node].run.member.config)
     }
 
+    fn request(&mut self, node: usize, request: Request<S::Op>) {
+        record(&request);
+        self.step(node, Input::Request(request));
+    }
+
     fn change_all(&mut self, node: usize, ops: impl IntoIterator<Item = S::Op>) {
         let ops = ops.into_iter().collect();
-        self.step(node, Input::Request(Request::ChangeAll { id: ID, wall_ms: 0, ops }));
+        self.request(node, Request::ChangeAll { id: ID, wall_ms: 0, ops });
     }
 
     fn retire(&mut self, at: usize, node: usize) {
-        self.step(at, Input::Request(Request::Retire { id: ID, node: NodeId(node as u64) }));
+        self.request(at, Request::Retire { id: ID, node: NodeId(node as u64) });
     }
 
     fn admit(&mut self, at: usize, node: usize) {
-        self.step(at, Input::Request(Request::Admit { id: ID, node: NodeId(node as u64) }));
+        self.request(at, Request::Admit { id: ID, node: NodeId(node as u64) });
     }
 
     /// Makes `newcomer` a node that the others do not know. It is cut off until the caller admits it.

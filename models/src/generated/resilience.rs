@@ -16,12 +16,14 @@ mod retries;
 
 use super::dice::Dice;
 use super::generator::{Generator, Run};
+use super::inputs::record;
 
 pub(super) const GENERATORS: &[Generator] = &[
     breaker::OPERATIONS,
     breaker::OUTAGES,
     policy::POLICIES,
     retries::CALLS,
+    retries::MACHINES,
     retries::BUDGETS,
     retries::DEADLINES,
     limits::RESERVATIONS,

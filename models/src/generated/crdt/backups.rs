@@ -1,13 +1,14 @@
 //! Replicas that return after prunings: each change is retained or reported, and only a lost one is reported.
 
+use std::mem::take;
+
 use quorate::crdt::Document;
 use quorate::crdt::sync::{AntiEntropy, Notice};
-use quorate::durable::Image;
 use quorate::internal::versions::{CHUNKS, HOLDERS, RUNS, SEALS};
 use quorate::machine::Machine;
 
 use super::board::{Board, Boards, add};
-use super::{Dice, Generator, Run, repeat};
+use super::{Dice, Generator, Run, record, repeat};
 
 const WITNESS: usize = 0;
 const AUTHOR: usize = 1;
@@ -17,11 +18,12 @@ const STRANDED: u16 = 1000;
 
 const REPORTED: &str = "a returning replica reports a dropped change";
 const RETAINED: &str = "a change that only a retired replica had outlives a pruning";
+const UNSENT: &str = "a restored node reports its dropped change beside an older peer";
 
 pub(super) const RETURNS: Generator = Generator {
     claim: "a returning replica reports exactly the changes that a pruning drops",
-    must_reach: &[REPORTED, RETAINED],
-    run: |run| repeat(run, 2, 10, return_after_prunings),
+    must_reach: &[REPORTED, RETAINED, UNSENT],
+    run: |run| repeat(run, 3, 10, return_after_prunings),
 };
 
 pub(super) const SOLE_MEMBERS: Generator = Generator {
@@ -39,7 +41,7 @@ fn return_after_prunings(dice: &mut Dice, run: &mut Run) {
     let is_stranded = !dice.one_in(3);
     let prunings = dice.pick(&[1, 1, 2, 3]);
     // Without the ends, a replica trusts only the next pruning.
-    let has_ends = !dice.one_in(4);
+    let has_ends = dice.one_in(2);
     if !has_ends {
         network.peers[WITNESS].capabilities = CHUNKS.union(HOLDERS).union(SEALS).union(RUNS);
     }
@@ -51,9 +53,16 @@ fn return_after_prunings(dice: &mut Dice, run: &mut Run) {
         count += 2;
     }
     network.rest();
-    let backup = network.peers[AUTHOR].disk.clone();
+    let mut backup = network.peers[AUTHOR].disk.clone();
+    let is_restored = !dice.one_in(3);
+    let restores_stranded = is_restored && is_stranded && dice.one_in(2);
     if is_stranded {
         strand(&mut network);
+        let lost_disk = take(&mut network.peers[AUTHOR].disk);
+        network.restart(AUTHOR);
+        if restores_stranded {
+            backup = lost_disk;
+        }
     }
     network.peers[ABSENT].is_cut_off = true;
     network.retire(WITNESS, ABSENT);
@@ -63,9 +72,9 @@ fn return_after_prunings(dice: &mut Dice, run: &mut Run) {
         count += 1;
         assert!(count < 12, "a node prunes after two runs");
     }
-    if !is_stranded && has_ends && dice.one_in(2) {
-        // The backup was in sync, so it has nothing to report.
+    if is_restored {
         network.peers[AUTHOR].disk = backup;
+        network.options(AUTHOR).prune_after_epochs = 100;
         network.restart(AUTHOR);
         network.pass(4);
     }
@@ -76,9 +85,19 @@ fn return_after_prunings(dice: &mut Dice, run: &mut Run) {
     let is_lost = is_stranded && !is_retained;
     let is_doubtful = (is_lost || is_epoch_known) && prunings > 1;
     let is_reported = if has_ends { is_lost } else { is_doubtful };
-    let has_reported =
-        |node: usize| network.peers[node].notices.iter().any(|it| matches!(it, Notice::Outdated { .. }));
-    assert_eq!([WITNESS, AUTHOR, ABSENT].map(has_reported), [false, false, is_reported], "the reports");
+    // A node never trusts its own pruning, because it may have made that pruning without the disk that it now
+    // runs on. So without the ends, it also reports an entry that the pruning has only summed.
+    let has_author_lost = restores_stranded && is_lost;
+    let is_self_reported = has_author_lost || (is_restored && is_epoch_known && !has_ends);
+    let has_reported = |node: usize| {
+        let mut notices = network.peers[node].notices.iter().inspect(record);
+        notices.any(|it| matches!(it, Notice::Outdated { .. }))
+    };
+    let reports = [WITNESS, AUTHOR, ABSENT].map(has_reported);
+    assert_eq!(reports, [false, is_self_reported, is_reported], "the reports");
+    if has_author_lost && !has_ends {
+        run.reach(UNSENT);
+    }
     if is_retained {
         run.reach(RETAINED);
     } else if is_reported {
@@ -86,14 +105,12 @@ fn return_after_prunings(dice: &mut Dice, run: &mut Run) {
     }
 }
 
-/// An addition reaches only the replica that is retired next, and its author loses its disk.
+/// An addition reaches only the replica that is retired next.
 fn strand(network: &mut Boards) {
     network.peers[WITNESS].is_cut_off = true;
     network.change(AUTHOR, add(STRANDED.into()));
     network.drain();
     network.peers[WITNESS].is_cut_off = false;
-    network.peers[AUTHOR].disk = Image::default();
-    network.restart(AUTHOR);
 }
 
 /// The absent replica meets the witness first, which has the ends only from its disk.

@@ -6,7 +6,7 @@ mod order;
 mod runs;
 mod strays;
 
-use super::{Dice, Generator, Run, repeat, replicas, sometimes};
+use super::{Dice, Generator, Run, record, repeat, replicas, sometimes};
 use group::{Group, NODES, Past, Step};
 
 const STEPS: usize = 100;
@@ -26,7 +26,7 @@ pub(super) const RUNS: Generator = Generator {
     claim: "long runs converge in any order, and a short patch loses no removal",
     must_reach: &[],
     run: |run| {
-        sometimes(run, 3, 10, runs::split_runs);
+        sometimes(run, 2, 10, runs::split_runs);
         repeat(run, 3, 60, runs::join_patches);
     },
 };

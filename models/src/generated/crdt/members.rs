@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
-use quorate::crdt::Refusal;
 use quorate::crdt::sync::{Message, Notice, Request};
+use quorate::crdt::{MapOp, Refusal};
 use quorate::id::NodeId;
 use quorate::machine::{Input, Machine, Origin};
 
-use super::board::{Boards, add};
-use super::{Dice, Generator, ID, Run, repeat};
+use super::board::{BoardOp, Boards, add};
+use super::{Dice, Generator, ID, Run, record, repeat};
 
 /// These nodes decide about the others, which never answer.
 const RUNNING: usize = 3;
@@ -28,6 +28,12 @@ pub(super) const DECISIONS: Generator = Generator {
     claim: "the latest decision about a member wins, and else the admission",
     must_reach: &[],
     run: |run| repeat(run, 1, ROUNDS, decide_concurrently),
+};
+
+pub(super) const CROWDS: Generator = Generator {
+    claim: "concurrent admissions never take a replica beyond max_replicas",
+    must_reach: &[],
+    run: |run| repeat(run, 1, 4, admit_concurrently),
 };
 
 pub(super) const COPIES: Generator = Generator {
@@ -79,7 +85,11 @@ fn decide(network: &mut Boards, at: usize, known: &mut Decisions, node: usize, a
     };
     let node = NodeId(node as u64);
     let request = if admits { Request::Admit { id: ID, node } } else { Request::Retire { id: ID, node } };
-    network.step(at, Input::Request(request));
+    network.request(at, request);
+    record(&expected);
+    if let Notice::Refused { reason, .. } = &expected {
+        record(reason);
+    }
     assert_eq!(network.peers[at].notices.pop(), Some(expected));
 }
 
@@ -96,6 +106,23 @@ fn meet(network: &mut Boards, known: &mut [Decisions], absent: usize) {
         *mine = theirs.max(*mine);
     }
     known[second] = known[first].clone();
+}
+
+/// Each of two members admits another node. The limit allows both admissions together, or only one.
+fn admit_concurrently(dice: &mut Dice, _: &mut Run) {
+    let max_replicas = dice.pick(&[3, 3, 4]);
+    let max_bytes = dice.pick(&[300, usize::MAX]);
+    let mut network = Boards::configured(2, max_bytes, |config| config.max_replicas = max_replicas);
+    for node in 0..2 {
+        network.admit(node, 2 + node);
+        // With the smaller messages, this change and the admission travel in chunks.
+        network.change_all(node, (0..40).map(|key| BoardOp::Views(MapOp::Update(key, 1))));
+    }
+    network.pass(3);
+    for peer in &network.peers {
+        let has_rejected = peer.notices.iter().any(|notice| matches!(notice, Notice::Rejected { .. }));
+        assert_eq!((peer.machine.members().count(), has_rejected), (max_replicas, max_replicas == 3));
+    }
 }
 
 /// Node 0 receives the messages of several runs of two peers, and of a node that is no replica.
@@ -132,6 +159,7 @@ fn alternate_runs(dice: &mut Dice, run: &mut Run) {
         let message = Message::Bridges;
         assert!(network.peers[0].machine.admit_message(from, Some(Origin::new(sender, None)), &message));
         network.step(0, Input::Message { from, message });
+        expected.iter().for_each(record);
         assert_eq!(take(&mut network.peers[0].notices), Vec::from_iter(expected), "in second {second}");
     }
 }

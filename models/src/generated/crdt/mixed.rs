@@ -14,11 +14,11 @@ mod states;
 
 use quorate::crdt::{
     AddWinsSet, BoundedCounter, Crdt, DisableWinsFlag, Document, EnableWinsFlag, Fields, GCounter, GSet,
-    List, LwwMap, LwwRegister, LwwSet, MaxRegister, MinRegister, MvRegister, OrMap, PnCounter, RecordMap,
-    RemoveWinsSet, TwoPhaseSet,
+    List, LwwMap, LwwRegister, LwwSet, MaxRegister, MinRegister, MvRegister, OrMap, Plain, PnCounter,
+    RecordMap, RemoveWinsSet, TwoPhaseSet,
 };
 
-use super::{Dice, Generator, Run, sometimes};
+use super::{Dice, Generator, Run, record, sometimes};
 use reference::{Editor, Part};
 use rules::Rules;
 
@@ -30,7 +30,7 @@ pub(super) const STATES: Generator = Generator {
 
 pub(super) const CLUSTERS: Generator = Generator {
     claim: "readers see what their changes imply, under all options and faults of anti-entropy",
-    must_reach: &[cluster::PRUNED, cluster::DOWNGRADED, cluster::JOINED],
+    must_reach: &[cluster::PRUNED, cluster::DOWNGRADED, cluster::JOINED, cluster::RESTORED],
     run: |run| sometimes(run, 2, cluster::STEPS, cluster::run),
 };
 
@@ -45,6 +45,15 @@ struct Shop {
     open: OrMap<u8, Document<Card>>,
     latest: LwwMap<u8, Document<Card>>,
     whole: RecordMap<u8, Document<Card>>,
+    /// Stays empty, because anti-entropy rejects each write.
+    unreadable: MvRegister<Unreadable>,
+}
+
+/// A value that does not read back as it was written.
+#[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+struct Unreadable {
+    #[serde(skip_serializing)]
+    number: u8,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Fields)]
@@ -98,7 +107,7 @@ impl Focus {
     }
 }
 
-macro_rules! record {
+macro_rules! record_rules {
     ($record:ident, $op:ident, $focus:ident: $($number:literal $field:ident $variant:ident),*) => {
         impl Rules for Document<$record> {
             fn edit(editor: &mut Editor<'_>) -> $op {
@@ -116,14 +125,19 @@ macro_rules! record {
     };
 }
 
-record!(Shop, ShopOp, shop: 0 card Card, 1 stock Stock, 2 open Open, 3 latest Latest, 4 whole Whole);
-record!(Card, CardOp, card: 0 count Count, 1 last Last, 2 all All, 3 least Least, 4 greatest Greatest,
+record_rules!(Shop, ShopOp, shop: 0 card Card, 1 stock Stock, 2 open Open, 3 latest Latest, 4 whole Whole);
+record_rules!(Card, CardOp, card: 0 count Count, 1 last Last, 2 all All, 3 least Least, 4 greatest Greatest,
     5 enabled Enabled, 6 disabled Disabled, 7 added Added, 8 grown Grown, 9 once Once,
     10 items Items, 11 removed Removed, 12 timed Timed, 13 counts Counts, 14 versions Versions);
 
 /// The accessor only names the type of the field.
 fn edit_field<R, S: Rules>(editor: &mut Editor<'_>, number: usize, _: fn(&R) -> &S) -> S::Op {
     editor.within(number, S::edit)
+}
+
+/// What readers see, as JSON. A counter may exceed the integers of `serde_json::Value`, so we return the text.
+fn plain_text(state: &State) -> String {
+    serde_json::to_string(&state.plain()).unwrap()
 }
 
 fn changes_of(state: &State) -> reference::ChangeSet {

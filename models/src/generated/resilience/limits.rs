@@ -10,7 +10,7 @@ use quorate::resilience::rate_limit::{KeyedRateLimiter, RateLimiter, Refusal};
 use super::candidate::candidate;
 use super::draws::{self, at};
 use super::reference::policy::KeyedModel;
-use super::{Dice, Generator, Run, repeat};
+use super::{Dice, Generator, Run, record, repeat};
 
 const TICK: Duration = Duration::from_millis(1);
 const STEPS: u32 = 200;
@@ -60,8 +60,8 @@ fn compare_reservations(dice: &mut Dice, _: &mut Run) {
     for _ in 0..STEPS {
         match dice.roll(0..=19) {
             0..10 => {
-                let cells = dice.pick(&[1, 1, 1, 2, 3]);
-                let max_wait = TICK * dice.pick(&[0, 0, 1, 5]);
+                let cells = dice.pick(&[0, 1, 1, 1, 1, 1, 2, 2, 3, u32::MAX]);
+                let max_wait = if dice.one_in(20) { Duration::MAX } else { TICK * dice.pick(&[0, 0, 1, 5]) };
                 let found = if max_wait.is_zero() {
                     limiter.check(cells, at(now))
                 } else {
@@ -116,7 +116,7 @@ fn compare_keys(dice: &mut Dice, run: &mut Run) {
         let key = dice.index(model.buckets.len());
         let cells = dice.pick(&[1, 1, 2, 3]);
         let expected = model.check(key, cells, now);
-        assert_eq!(limiter.check(&key, cells, at(now)), expected);
+        assert_eq!(limiter.check(&key, cells, at(now)).inspect_err(record), expected);
         assert!(limiter.keys() <= max_keys, "at most {max_keys} keys are in memory");
         if expected == Err(Refusal::TooManyKeys) {
             run.reach(CROWDED);
@@ -198,6 +198,13 @@ fn follow_capacity(dice: &mut Dice, run: &mut Run) {
         let usual = TICK * dice.pick(&[1, 10, 100]);
         let healthy = callers.run_period(max_calls, Signal::Succeeded, |_| usual);
         assert_eq!(healthy, max_calls, "a service without a queue gets all calls: {config:?}");
+        // Neither a fast failure nor a call during which the clock went back says anything about the load.
+        let mut unmoved = callers.adaptive.clone();
+        for _ in 0..64 {
+            unmoved.record(Signal::Overloaded, max_calls, at(callers.now + usual), at(callers.now));
+            unmoved.record(Signal::Unsuccessful, max_calls, at(callers.now), at(callers.now));
+        }
+        assert_eq!(unmoved, callers.adaptive, "calls without a signal are ignored");
         if period == 0 {
             let workers = dice.roll(2 * config.min..=max_calls);
             let limit = callers

@@ -10,16 +10,17 @@ use std::time::Duration;
 use quorate::id::RequestId;
 use quorate::machine::{Effect, Input, InputOf, Recorder};
 use quorate::resilience::adaptive::{AdaptiveLimit, Signal};
-use quorate::resilience::breaker::{Breaker, Change, State};
+use quorate::resilience::breaker::{Breaker, State};
 use quorate::resilience::policy::{Notice, Policy, Request, Shedder};
 use quorate::resilience::retry::{Attempt, Budget, Next};
 use quorate::resilience::{JITTER_STEPS, Outcome, Token};
 
+use super::breaker::state_after;
 use super::caller::Caller;
 use super::draws::{self, TICKS, at};
 use super::reference::breaker::BreakerModel;
 use super::reference::policy::{Decisions, PolicyModel};
-use super::{Dice, Generator, Run, repeat};
+use super::{Dice, Generator, Run, record, repeat};
 
 const STEPS: u32 = 300;
 const MAX_WAIT_TICKS: u32 = 9;
@@ -59,6 +60,7 @@ fn compare_policy(dice: &mut Dice, run: &mut Run) {
         callers: Vec::new(),
         model,
         held: Vec::new(),
+        ended: Vec::new(),
         decisions: Vec::new(),
         timeouts: Vec::new(),
         candidates: Vec::new(),
@@ -93,6 +95,8 @@ struct Pure {
     model: PolicyModel,
     /// Some of these tokens have ended.
     held: Vec<(Token, usize)>,
+    /// The tokens that we have finished.
+    ended: Vec<Token>,
     decisions: Decisions,
     /// The full time of each call that may be shed.
     timeouts: Vec<Option<Duration>>,
@@ -122,6 +126,13 @@ impl Pure {
                 let limit = dice.roll(0..=7);
                 policy.set_limit(limit);
                 model.limit = limit.clamp(1, max_calls);
+            }
+            3 if dice.one_in(8) => {
+                *policy = postcard::from_bytes(&postcard::to_allocvec(&*policy).unwrap()).unwrap();
+                // A serialised policy omits its pause, and its limits for pauses and for running calls.
+                model.set_max_pause(Duration::ZERO);
+                model.limit = max_calls;
+                model.breaker.iter_mut().for_each(BreakerModel::reload);
             }
             _ if held.is_empty() => {}
             _ => {
@@ -175,6 +186,14 @@ impl Pure {
                 let (quota, bucket) = (!dice.one_in(3)).then(|| draws::quota(dice, tick)).unzip();
                 self.step(Input::Request(Request::SetQuota(quota)), |model| model.set_quota(bucket));
             }
+            96..98 if !self.ended.is_empty() => {
+                // Another call has probably taken over the slot of this token, and must not be affected.
+                let token = dice.pick(&self.ended);
+                self.policy.extend_lease(&token, 20 * tick);
+                self.policy.limit_open_time(&token, tick / 2);
+                let finish = Request::Finish { token, outcome: Outcome::Failed };
+                self.step(Input::Request(finish), PolicyModel::step);
+            }
             _ => self.fire_timer(),
         }
     }
@@ -210,6 +229,7 @@ impl Pure {
 
     fn acquire(&mut self, attempt: Attempt, max_wait: Duration, full: Option<Duration>) {
         let id = RequestId(self.decisions.len() as u64);
+        record(&attempt);
         self.decisions.push(None);
         self.timeouts.push(full);
         let request = Request::Acquire { id, attempt, max_wait };
@@ -244,6 +264,7 @@ impl Pure {
             Outcome::Failed => Signal::Overloaded,
             Outcome::Ignored | Outcome::Cancelled => Signal::Unsuccessful,
         };
+        record(&signal);
         let before = adaptive.limit();
         adaptive.record(signal, self.policy.running().try_into().unwrap(), at(began), at(self.model.now));
         let limit = adaptive.limit();
@@ -270,6 +291,9 @@ impl Pure {
         // An expired lease can open the breaker, and a failed probe can open it again in the same step.
         let jitter = [if draws_longest { JITTER_STEPS - 1 } else { 0 }; 2];
         let mut recorder = Recorder::new(at(self.model.now), &jitter);
+        if let Input::Request(request) = &input {
+            record(request);
+        }
         let offered = RefCell::new(Vec::new());
         self.policy.step_shedding(input, &mut recorder, |candidate| {
             let call = call_of(&self.held, &candidate.token);
@@ -296,6 +320,11 @@ impl Pure {
 
     fn on_notice(&mut self, notice: Notice) {
         let newest = self.decisions.len().saturating_sub(1);
+        record(&notice);
+        if let Notice::Admitted { id, .. } | Notice::Queued { id, .. } | Notice::Refused { id, .. } = &notice
+        {
+            assert_eq!(id.0, newest as u64, "a reply has the id of its request");
+        }
         if let Notice::Admitted { token, .. } | Notice::Queued { token, .. } = &notice {
             self.held.push((token.clone(), newest));
         }
@@ -304,23 +333,26 @@ impl Pure {
             Notice::Refused { reason, .. } => (newest, Err(reason)),
             Notice::Started { token } => (call_of(&self.held, &token), Ok(())),
             Notice::Dismissed { token, reason } => (call_of(&self.held, &token), Err(reason)),
-            Notice::Finished { token, .. } | Notice::FinishRefused { token, .. } => {
-                return self.held.retain(|(held, _)| *held != token);
-            }
-            Notice::Changed(change) => {
-                return self.states.push(match change {
-                    Change::Opened { .. } => State::Open,
-                    Change::HalfOpened => State::HalfOpen,
-                    Change::Closed => State::Closed,
-                });
-            }
+            Notice::Finished { token, .. } => return assert!(self.release(token), "a token ends once"),
+            Notice::FinishRefused { token, .. } => return assert!(!self.release(token), "a token can end"),
+            Notice::Changed(change) => return self.states.push(state_after(change)),
+            Notice::ModeSet(mode) => return assert_eq!(mode, self.policy.breaker().map(Breaker::mode)),
             _ => return,
         };
+        decision.err().iter().for_each(record);
         assert_eq!(
             self.decisions[call].replace((self.model.now, decision)),
             None,
             "one decision for each call"
         );
+    }
+
+    /// Notes that we have finished `token`. Returns whether it was outstanding: neither finished nor dismissed.
+    fn release(&mut self, token: Token) -> bool {
+        let Some(position) = self.held.iter().position(|(held, _)| *held == token) else { return false };
+        let (_, call) = self.held.remove(position);
+        self.ended.push(token);
+        !matches!(self.decisions[call], Some((_, Err(_))))
     }
 
     fn compare(&mut self) {

@@ -7,7 +7,7 @@ use quorate::resilience::bulkhead::{Admission, Bulkhead, Config, Event, Full};
 use quorate::resilience::{FinishError, Token};
 
 use super::draws::at;
-use super::{Dice, Generator, Run, repeat};
+use super::{Dice, Generator, Run, record, repeat};
 
 const TICK: Duration = Duration::from_millis(1);
 const STEPS: u32 = 200;
@@ -155,6 +155,7 @@ fn compare_buffer(dice: &mut Dice, _: &mut Run) {
     let max_items = 1 + dice.index(4);
     let overflow =
         dice.pick(&[Overflow::Block, Overflow::DropOldest, Overflow::DropNewest, Overflow::Refuse]);
+    record(&overflow);
     let mut buffer = Buffer::new(max_items, overflow).unwrap();
     let mut items = Vec::new();
     for item in 0..STEPS {

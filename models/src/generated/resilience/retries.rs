@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use quorate::internal::resilience::{count_refusal, forbid_retries, report_outage, set_alternative};
+use quorate::machine::{Effect, Input, Machine, Recorder};
 use quorate::resilience::retry::{Attempt, Budget, Call, Class, Config, End, Next, Report};
 use quorate::resilience::{Backoff, Deadline, JITTER_STEPS, Outcome, Ratio};
 use quorate::time::Delay;
 
 use super::draws::at;
 use super::reference::retry::RetryModel;
-use super::{Dice, Generator, Run, repeat};
+use super::{Dice, Generator, Run, record, repeat};
 
 const TICK: Duration = Duration::from_millis(50);
 const STEPS: u32 = 40;
@@ -22,6 +23,12 @@ pub(super) const CALLS: Generator = Generator {
     claim: "each attempt begins as in the reference, and a call ends by its deadline",
     must_reach: &[HEDGED, EXHAUSTED, ENFORCED],
     run: |run| repeat(run, 300, STEPS, compare_call),
+};
+
+pub(super) const MACHINES: Generator = Generator {
+    claim: "as a machine, a call notifies each attempt and its end once, and sets its timer for each wait",
+    must_reach: &[],
+    run: |run| repeat(run, 60, STEPS, compare_machine),
 };
 
 pub(super) const BUDGETS: Generator = Generator {
@@ -66,6 +73,7 @@ fn compare_call(dice: &mut Dice, run: &mut Run) {
         assert_eq!(next, model.poll(now), "step {step} of {config:?}");
         match next {
             Next::End(end) => {
+                record(&end);
                 if end == End::Exhausted {
                     run.reach(EXHAUSTED);
                 }
@@ -93,6 +101,49 @@ fn compare_call(dice: &mut Dice, run: &mut Run) {
     panic!("the call has not ended: {config:?}");
 }
 
+/// Reports arrive in any order, even if no attempt is in flight, and the timer fires early or late.
+fn compare_machine(dice: &mut Dice, _: &mut Run) {
+    let config = rules(dice, TICK);
+    let mut now = TICK * dice.roll(0..=50);
+    let mut call = Call::new(config);
+    let mut model = RetryModel::new(config, now);
+    let mut input = Input::Start;
+    let mut has_ended = false;
+    for _ in 0..STEPS {
+        if let Input::Request(report) = input {
+            record(&report);
+            model.report(report, now, 0);
+        }
+        let mut recorder = Recorder::new(at(now), &[]);
+        call.step(input, &mut recorder);
+        if has_ended {
+            return assert_eq!(recorder.effects, [], "a call that has ended is silent");
+        }
+        let mut steps = recorder.effects.into_iter().filter_map(|effect| match effect {
+            Effect::Notify { notice, .. } => Some(notice),
+            Effect::SetTimer { after, .. } => Some(Next::Wait(after.max)),
+            _ => None,
+        });
+        loop {
+            let expected = model.poll(now);
+            assert_eq!(steps.next(), Some(expected), "{config:?}");
+            if !matches!(expected, Next::Begin(_)) {
+                has_ended = matches!(expected, Next::End(_));
+                break;
+            }
+        }
+        assert_eq!(steps.next(), None);
+
+        now += TICK * dice.roll(0..=2);
+        input = match dice.roll(0..=9) {
+            0 => Input::Request(Report::Refused),
+            1..=3 => Input::Request(Report::Admitted),
+            4..=6 => Input::Request(Report::Ended(class(dice, false))),
+            _ => Input::Timer(()),
+        };
+    }
+}
+
 /// A policy admits or refuses the attempt that begins.
 fn admit(call: &mut Call, model: &mut RetryModel, now: Duration, dice: &mut Dice) {
     if dice.one_in(20) {
@@ -105,7 +156,8 @@ fn admit(call: &mut Call, model: &mut RetryModel, now: Duration, dice: &mut Dice
 }
 
 fn class(dice: &mut Dice, is_crowded: bool) -> Class {
-    let overloaded = Class::Overloaded { retry_after: TICK * dice.pick(&[0, 1, 2, 6, 24]) };
+    let retry_after = if dice.one_in(20) { Duration::MAX } else { TICK * dice.pick(&[0, 1, 2, 6, 24]) };
+    let overloaded = Class::Overloaded { retry_after };
     let (class, outcomes) = match dice.roll(0..=11) {
         0 => (Class::of(&Ok::<(), ()>(())), [Outcome::Succeeded; 3]),
         1 => (Class::Permanent, [Outcome::Succeeded, Outcome::Succeeded, Outcome::Ignored]),
@@ -113,6 +165,7 @@ fn class(dice: &mut Dice, is_crowded: bool) -> Class {
         5..=8 if !is_crowded => (Class::of(&Err::<(), ()>(())), [Outcome::Failed; 3]),
         _ => (overloaded, [Outcome::Ignored, Outcome::Failed, Outcome::Failed]),
     };
+    record(&class);
     assert_eq!([class.availability(), class.health(), class.outcome()], outcomes, "{class:?}");
     class
 }

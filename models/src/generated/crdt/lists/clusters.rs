@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use quorate::crdt::{ListOp, MapOp};
+use quorate::crdt::sync::{Changes, Message};
+use quorate::crdt::{Document, ListOp, MapOp};
+use quorate::wire;
 
-use super::super::board::{BoardOp, Boards};
-use super::super::{at_most, entries};
+use super::super::board::{Board, BoardOp, Boards};
+use super::super::{at_most, encoded, entries};
 use super::group::TRAIL;
 use super::{Dice, Run};
 
@@ -34,6 +36,11 @@ pub(super) fn edit_under_faults(dice: &mut Dice, _: &mut Run) {
     });
     network.change_all(1, [0, 1].map(|key| update(key, ListOp::Push(0))));
     network.settle();
+    if dice.one_in(2) {
+        let older = dice.index(nodes);
+        network.peers[older].is_old = true;
+        network.restart(older);
+    }
     let mut draw = |below| dice.index(below);
     let mut orders = BTreeSet::new();
     for value in 1..STEPS {
@@ -47,9 +54,21 @@ pub(super) fn edit_under_faults(dice: &mut Dice, _: &mut Run) {
             _ => network.deliver(1 + draw(4 * nodes)),
         }
         assert!(retains_orders(&network, &mut orders), "no two items swap");
+        check_last_message(&network);
     }
     network.settle();
     assert!(retains_orders(&network, &mut orders), "no two items swap");
+}
+
+/// An older release cannot decode a packed delta. Our older peers are only simulated, and would accept one.
+fn check_last_message(network: &Boards) {
+    if let Some((_, to, bytes)) = network.queue.back()
+        && network.peers[*to].is_old
+        && let Ok(Message::<Document<Board>>::Exchange { changes: Changes::Delta(delta), .. }) =
+            wire::decode(bytes)
+    {
+        assert!(encoded(&delta) == encoded(&delta.unpacked()), "an older release receives no packed delta");
+    }
 }
 
 /// Item 0 remains, because concurrent runs in an emptied list may swap.

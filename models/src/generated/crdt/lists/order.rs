@@ -2,12 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::crdt::{Crdt, ItemId, List, ListOp, Refusal};
+use quorate::clock::Epoch;
+use quorate::crdt::{Crdt, ItemId, List, ListOp, Refusal, Replica};
+use quorate::id::NodeId;
 
-use super::{Dice, Run, replicas};
+use super::{Dice, Run, record, replicas};
 
 type Key = Vec<(u8, usize, usize)>;
 type Numbers = Crdt<List<usize>>;
+
+/// The most items that a splice removes from the reference, or inserts. `runs.rs` makes longer splices.
+const MAX_SPLICED: usize = 3;
 
 /// Fugue as in the paper, with moves. A key is a path of sides (0 or 2), authors and numbers, and ends with the side 1.
 #[derive(Clone, Default)]
@@ -38,6 +43,7 @@ impl Fugue {
     }
 
     /// Makes a random edit, and returns all operations that express it. `ids` are those of the present items.
+    /// The edit uses up to [`MAX_SPLICED`] numbers, from `number` on.
     fn edit(
         &mut self,
         ids: &[ItemId],
@@ -48,6 +54,15 @@ impl Fugue {
         let gap = draw(ids.len() + 1);
         let left = ids[..gap].last().copied();
         let right = ids.get(gap).copied();
+        if draw(6) == 0 {
+            let remove = draw(MAX_SPLICED + 1).min(ids.len() - gap);
+            self.removed.extend(self.values().drain(gap..gap + remove));
+            let values = Vec::from_iter(number..number + draw(MAX_SPLICED + 1));
+            for (offset, value) in values.iter().enumerate() {
+                self.insert(gap + offset, author, *value, *value);
+            }
+            return vec![ListOp::Splice { index: gap, remove, values }];
+        }
         if ids.is_empty() || draw(3) == 0 {
             self.insert(gap, author, number, number);
             let mut ops = vec![ListOp::Insert(gap, number)];
@@ -94,7 +109,8 @@ pub(super) fn edit_concurrently(dice: &mut Dice, _: &mut Run) {
     let mut draw = |below| dice.index(below);
     let mut authors = replicas::<3>();
     let mut copies = <[(Numbers, Fugue); 3]>::default();
-    for value in 0..100 {
+    let mut all_ids = BTreeSet::new();
+    for value in (0..100).map(|step| step * MAX_SPLICED) {
         let (other, theirs) = copies[draw(3)].clone();
         let author = draw(3);
         let (list, fugue) = &mut copies[author];
@@ -106,14 +122,91 @@ pub(super) fn edit_concurrently(dice: &mut Dice, _: &mut Run) {
             *list = Numbers::from_saved(&list.save().unwrap()).unwrap();
         }
         let ids: Vec<ItemId> = (0..list.len()).map(|index| list.id(index).unwrap()).collect();
-        if draw(20) == 0 {
+        all_ids.extend(ids.iter().copied());
+        if draw(10) == 0 {
+            let absent = Vec::from_iter(all_ids.iter().copied().filter(|id| !ids.contains(id)));
+            edit_out_of_range(list, &mut authors[author], &mut draw);
+            edit_absent_items(list, &mut authors[author], &absent, &mut draw);
+        }
+        if draw(10) == 0 {
             let mut undone = fugue.clone().edit(&ids, author, value, &mut draw);
             undone.push(ListOp::Remove(usize::MAX));
             assert_eq!(list.apply_all(&mut authors[author], undone), Err(Refusal::OutOfRange));
         }
         let ops = fugue.edit(&ids, author, value, &mut draw);
-        let _ = list.apply(&mut authors[author], ops[draw(ops.len())].clone()).unwrap();
-        assert!(list.iter().eq(&fugue.values()), "the list has the order of Fugue");
+        let op = ops[draw(ops.len())].clone();
+        record(&op);
+        let _ = list.apply(&mut authors[author], op).unwrap();
+        let values = fugue.values();
+        assert!(list.iter().eq(&values), "the list has the order of Fugue");
+        let [first, last] = [(); 2].map(|()| draw(values.len() + 2));
+        assert_eq!(list.get(first), values.get(first));
+        assert!(list.range(first..=last).eq(values.iter().take(last + 1).skip(first)), "{first}..={last}");
+    }
+}
+
+/// `op` must be rejected with `refusal`, or else succeed without an effect.
+#[track_caller]
+fn expect_no_change(list: &mut Numbers, author: &mut Replica, op: &ListOp<usize>, refusal: Option<Refusal>) {
+    let before = list.clone();
+    record(op);
+    let result = list.apply(author, op.clone()).inspect_err(record);
+    assert_eq!(result.map(|delta| delta.is_empty()), refusal.map_or(Ok(true), Err), "{op:?}");
+    assert!(*list == before && list.iter().eq(before.iter()), "{op:?} has changed the list");
+}
+
+/// Each index is the first one that is too large, or so large that adding to it would overflow.
+fn edit_out_of_range(list: &mut Numbers, author: &mut Replica, draw: &mut impl FnMut(usize) -> usize) {
+    let len = list.len();
+    let no_item = [len, len, usize::MAX][draw(3)];
+    let no_gap = no_item.saturating_add(1);
+    let index = draw(len + 1);
+    let too_many = [len - index + 1, usize::MAX][draw(2)];
+    let values = vec![0; draw(3)];
+    let mut ops = vec![
+        ListOp::Insert(no_gap, 0),
+        ListOp::Remove(no_item),
+        ListOp::Move { from: no_item, to: [index, no_item][draw(2)] },
+        ListOp::Move { from: index, to: no_item },
+        ListOp::Splice { index: no_gap, remove: draw(2), values: values.clone() },
+        ListOp::Splice { index, remove: too_many, values: values.clone() },
+    ];
+    ops.extend(list.id(index).map(|item| ListOp::MoveItem { item, to: no_item }));
+    for op in &ops {
+        expect_no_change(list, author, op, Some(Refusal::OutOfRange));
+    }
+    for (start, end) in [(index, no_gap), (no_gap, no_gap), (index + 1, index)] {
+        assert_eq!(list.splice_ops(start..end, values.clone()), Err(Refusal::OutOfRange), "{start}..{end}");
+    }
+}
+
+/// Names one of the `absent` items, which are removed or have not arrived, and an item of another list.
+fn edit_absent_items(
+    list: &mut Numbers,
+    author: &mut Replica,
+    absent: &[ItemId],
+    draw: &mut impl FnMut(usize) -> usize,
+) {
+    let mut other_list = Numbers::default();
+    let _ = other_list.apply(&mut Replica::new(NodeId(9), Epoch(9)), ListOp::Push(0)).unwrap();
+    let foreign = other_list.id(0).unwrap();
+    let Some(present) = list.id(draw(list.len() + 1)) else { return };
+    for op in [
+        ListOp::InsertBefore(foreign, 0),
+        ListOp::InsertAfter(foreign, 0),
+        ListOp::MoveBefore { item: present, neighbour: foreign },
+        ListOp::MoveAfter { item: present, neighbour: foreign },
+    ] {
+        expect_no_change(list, author, &op, Some(Refusal::UnknownNeighbour));
+    }
+    let item = absent.get(draw(absent.len() + 1)).copied().unwrap_or(foreign);
+    for op in [
+        ListOp::RemoveItem(item),
+        ListOp::MoveItem { item, to: 0 },
+        ListOp::MoveBefore { item, neighbour: present },
+        ListOp::MoveAfter { item, neighbour: present },
+    ] {
+        expect_no_change(list, author, &op, None);
     }
 }
 
@@ -159,13 +252,14 @@ pub(super) fn splice_after_other_edits(dice: &mut Dice, _: &mut Run) {
     for _ in 0..20 {
         let read: Vec<usize> = list.iter().copied().collect();
         let start = draw(read.len() + 1);
-        let end = read.len().min(start + draw(3));
-        let values: Vec<usize> = new_values.by_ref().take(draw(5)).collect();
+        let (removed, typed) = if draw(4) == 0 { (0, 1) } else { (draw(3), draw(5)) };
+        let end = read.len().min(start + removed);
+        let values: Vec<usize> = new_values.by_ref().take(typed).collect();
         let ops = list.splice_ops(start..end, values.clone()).unwrap();
 
         let mut there = list.clone();
         for value in new_values.by_ref().take(draw(4)) {
-            let index = draw(there.len() + 1);
+            let index = [start.min(there.len()), draw(there.len() + 1)][draw(2)];
             let removes = index < there.len() && draw(3) == 0;
             let op = if removes { ListOp::Remove(index) } else { ListOp::Insert(index, value) };
             list.join(&there.apply(&mut bob, op).unwrap());
@@ -187,6 +281,13 @@ pub(super) fn splice_after_other_edits(dice: &mut Dice, _: &mut Run) {
         );
         let is_adjacent = values.is_empty() || shown.windows(values.len()).any(|window| window == values);
         assert!(is_adjacent, "the values of a splice stay together");
+
+        let position = |value: &usize| shown.iter().position(|other| other == value);
+        if let ([typed], true) = (&values[..], start == end)
+            && let Some(previous) = read[..start].last().and_then(position)
+        {
+            assert_eq!(position(typed), Some(previous + 1), "no other insertion splits a word that is typed");
+        }
     }
 }
 

@@ -1,11 +1,12 @@
 //! Lists as runs: their packed form, short patches, and reports with indices.
 
-use quorate::crdt::{Crdt, Delta, List, ListFollower, ListOp, MapOp, OrMap};
+use quorate::crdt::{Crdt, Delta, List, ListFollower, ListOp, MapOp, OrMap, Replica};
 
 use super::super::{encoded, received};
 use super::{Dice, Run, replicas};
 
 type Numbers = Crdt<List<usize>>;
+type Lists = Crdt<OrMap<usize, List<usize>>>;
 
 pub(super) fn split_runs(dice: &mut Dice, _: &mut Run) {
     let mut draw = |below| dice.index(below);
@@ -21,15 +22,30 @@ pub(super) fn split_runs(dice: &mut Dice, _: &mut Run) {
         let typed = draw(100);
         model.splice(start..start + removed, start..start + typed);
         let values = start..start + typed;
-        let ops = match draw(3) {
-            0 => vec![ListOp::Splice { index: start, remove: removed, values: values.collect() }],
-            1 => states[at].splice_ops(start..start + removed, values).unwrap(),
-            _ => {
-                let insertions = values.map(|index| ListOp::Insert(index, index));
-                vec![ListOp::Remove(start); removed].into_iter().chain(insertions).collect()
-            }
-        };
-        deltas.push(states[at].apply_all(&mut authors[at], ops).unwrap());
+        let has_older_collectors = draw(2) == 0;
+        authors[at].expect_older_collectors(has_older_collectors);
+        let list = &mut states[at];
+        if draw(3) == 0 {
+            let ops = list.splice_ops(start..start + removed, values).unwrap();
+            deltas.push(list.apply_all(&mut authors[at], ops).unwrap());
+        } else {
+            // Earlier releases can join a splice only because it has the delta of the single operations.
+            let actor = authors[at].actor();
+            let mut twin_author = Replica::resumed(actor, list.seen().last(actor));
+            twin_author.expect_older_collectors(has_older_collectors);
+            let mut twin = list.clone();
+            let insertions = values.clone().map(|index| ListOp::Insert(index, index));
+            let singles = vec![ListOp::Remove(start); removed].into_iter().chain(insertions);
+            let expected = twin.apply_all(&mut twin_author, singles).unwrap();
+
+            let splice = ListOp::Splice { index: start, remove: removed, values: values.collect() };
+            let delta = list.apply(&mut authors[at], splice).unwrap();
+            assert!(
+                *list == twin && encoded(&delta) == encoded(&expected),
+                "a splice equals its single edits"
+            );
+            deltas.push(delta);
+        }
         assert!(states[at].iter().rev().eq(model.iter().rev()), "the list shows the edits");
     }
     let mut shuffled = Numbers::default();
@@ -56,13 +72,20 @@ pub(super) fn split_runs(dice: &mut Dice, _: &mut Run) {
 pub(super) fn join_patches(dice: &mut Dice, _: &mut Run) {
     let mut draw = |below| dice.index(below);
     let mut authors = replicas::<4>();
-    let mut states = <[Crdt<OrMap<usize, List<usize>>>; 4]>::default();
+    let mut states = <[Lists; 4]>::default();
     let mut deltas = vec![Delta::default()];
     for _ in 0..60 {
         let [at, from, third] = [(); 3].map(|()| draw(4));
         let mut twin = states[at].clone();
         match draw(9) {
-            0 => states[at] = Crdt::from_saved(&twin.save().unwrap()).unwrap(),
+            0 => {
+                let mut saved = twin.save().unwrap();
+                states[at] = Crdt::from_saved(&saved).unwrap();
+                assert!(states[at] == twin, "a save lacks nothing");
+                let corrupt = draw(saved.len());
+                saved[corrupt] ^= 1 << draw(8);
+                assert!(Lists::from_saved(&saved).is_err(), "the corruption of byte {corrupt} is detected");
+            }
             1 => {
                 let mut group = deltas[draw(deltas.len())].clone();
                 group.join(&deltas[draw(deltas.len())]);
@@ -88,7 +111,14 @@ pub(super) fn join_patches(dice: &mut Dice, _: &mut Run) {
                 assert!(states[at] == twin, "a patch is joined exactly if it follows");
             }
             _ => {
-                let ops = [(); 2].map(|()| if draw(2) == 0 { ListOp::Push(0) } else { ListOp::Remove(0) });
+                // Only a long state is saved with its latest changes, so splices insert the longest numbers.
+                let ops = [(); 2].map(|()| match draw(4) {
+                    0 => ListOp::Push(0),
+                    1 => ListOp::Remove(0),
+                    _ => {
+                        ListOp::Splice { index: draw(2), remove: draw(3), values: vec![usize::MAX; draw(20)] }
+                    }
+                });
                 let ops = ops.map(|op| MapOp::Update(draw(2), op));
                 deltas.extend(states[at].apply_all(&mut authors[at], ops));
             }

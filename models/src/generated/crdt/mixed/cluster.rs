@@ -1,30 +1,32 @@
 //! Anti-entropy with options that differ between nodes and between starts, under late messages, hung disks and crashes.
 //! Meanwhile a new member may join. With the lowest id, it takes over the collections.
 
-use std::collections::BTreeSet;
-use std::mem::{swap, take};
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::{replace, swap, take};
+use std::sync::Arc;
 use std::time::Duration;
 
+use quorate::clock::Epoch;
 use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Config, Digest, Generation, Notice, Request};
-use quorate::crdt::{Document, Plain, Refusal};
-use quorate::durable::{Image, Record};
-use quorate::id::{NodeId, RequestId};
+use quorate::crdt::{Document, Refusal};
+use quorate::durable::{Image, Record, Recover};
+use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::ledger::PendingEffect;
-use quorate::machine::Input;
-use serde_json::json;
 
 use super::super::board::{Boards, add};
 use super::super::{ID, Network, received};
 use super::reference::{Author, ChangeSet, Draw, Reference};
-use super::{Dice, Focus, Run, Shop, State, changes_of};
+use super::{Dice, Focus, Run, Shop, ShopOp, State, Unreadable, changes_of, plain_text, record};
 
 pub(super) const STEPS: usize = 150;
 
 pub(super) const PRUNED: &str = "a record with all types is pruned";
 pub(super) const DOWNGRADED: &str = "a release prunes fields that it does not know";
 pub(super) const JOINED: &str = "a new member writes in a group that collects";
+pub(super) const RESTORED: &str = "a backup is restored beside an older release, in a group that prunes";
 
 type Store = Document<Shop>;
+type Generations = BTreeMap<NodeId, Generation>;
 
 #[derive(Clone, Copy)]
 struct Hazards {
@@ -88,7 +90,8 @@ pub(super) fn run(dice: &mut Dice, run: &mut Run) {
         hazards,
         late: Vec::new(),
         backups: Vec::new(),
-        has_lost_ends: false,
+        losses: Losses { authored: vec![0; nodes], may_lack_ends: false },
+        has_restored_beside_older: false,
         newcomer,
         admission: None,
         ended: vec![0; nodes],
@@ -103,6 +106,10 @@ pub(super) fn run(dice: &mut Dice, run: &mut Run) {
         cluster.act(draw(nodes), draw);
         before.iter().enumerate().for_each(|(node, before)| cluster.check_pruning(node, before));
         (0..nodes).for_each(|node| cluster.observe(node));
+        (0..nodes).for_each(|node| cluster.check_unsent(node));
+    }
+    if hazards.collects && cluster.has_restored_beside_older {
+        run.reach(RESTORED);
     }
     if hazards.collects && newcomer.is_some_and(|node| cluster.applications[node].acknowledged != 0) {
         run.reach(JOINED);
@@ -127,6 +134,8 @@ struct Application {
     outdated: ChangeSet,
     /// The latest digest that did not wait for the disk. Other nodes may rely on it.
     promised: Digest,
+    /// The prunings that `copy` has gone through. Maintained only in runs that may drop changes.
+    generations: Generations,
 }
 
 impl Application {
@@ -139,13 +148,43 @@ impl Application {
             acknowledged: 0,
             outdated: 0,
             promised: machine.digest(),
+            generations: machine.digest().generations,
         }
     }
 
-    fn join(&mut self, changes: &Changes<Store>) {
-        let required = (changes_of(&self.copy) & !take(&mut self.outdated)) | self.acknowledged;
+    /// Follows the prunings in `changes`, and returns the earlier ones.
+    fn follow_prunings(&mut self, changes: &Changes<Store>) -> Generations {
+        let Changes::State(snapshot) = changes else { return self.generations.clone() };
+        // The fields of a snapshot are private, so we read its prunings from its encoding.
+        let (_, prunings): (State, BTreeMap<NodeId, (Generation, BTreeSet<Epoch>)>) = received(snapshot);
+        let generations = prunings.into_iter().map(|(node, (generation, _))| (node, generation));
+        replace(&mut self.generations, generations.collect())
+    }
+
+    /// Besides the changes that were reported as outdated, only the `unreported` ones may be dropped.
+    fn join(&mut self, changes: &Changes<Store>, unreported: ChangeSet) {
+        let droppable = take(&mut self.outdated) | unreported;
+        let required = (changes_of(&self.copy) & !droppable) | self.acknowledged;
         changes.join_into(&mut self.copy);
         assert_eq!(required & !changes_of(&self.copy), 0, "changes are dropped, or count twice");
+    }
+}
+
+/// The documented limits of the report of dropped changes: see "Backups" in `crdt::sync`.
+struct Losses {
+    /// For each node, the changes that it has made in all of its runs.
+    authored: Vec<ChangeSet>,
+    /// Whether a pruning may arrive without the ends of its epochs, because of a crash or an older release.
+    may_lack_ends: bool,
+}
+
+impl Losses {
+    /// The changes that `node` may drop without a report when it goes from the prunings `before` to `after`.
+    /// Without the ends, it trusts another node that is exactly one pruning ahead.
+    fn unreported(&self, node: usize, before: &Generations, after: &Generations) -> ChangeSet {
+        let number = |all: &Generations, of: usize| all.get(&NodeId(of as u64)).map_or(0, Generation::number);
+        let is_trusted = |of| self.may_lack_ends && of != node && number(after, of) == number(before, of) + 1;
+        (0..self.authored.len()).filter(|of| is_trusted(*of)).fold(0, |all, of| all | self.authored[of])
     }
 }
 
@@ -156,8 +195,8 @@ struct Cluster {
     hazards: Hazards,
     late: Vec<(usize, usize, Vec<u8>)>,
     backups: Vec<(usize, Disk)>,
-    /// Whether a crash has left a pruning without the ends of its epochs.
-    has_lost_ends: bool,
+    losses: Losses,
+    has_restored_beside_older: bool,
     /// The node that is in no configuration of the others.
     newcomer: Option<usize>,
     /// Once it is admitted, the changes that the admitting member had.
@@ -207,7 +246,7 @@ impl Cluster {
                 } else {
                     Request::Admit { id: ID, node: other }
                 };
-                network.step(node, Input::Request(request));
+                network.request(node, request);
             }
             16 if self.hazards.restores => self.restore(draw),
             17 | 18 => network.deliver(1 + draw(4)),
@@ -241,6 +280,15 @@ impl Cluster {
         }
     }
 
+    /// A change is answered as soon as it is durable. Until then, no other node may have it.
+    fn check_unsent(&self, node: usize) {
+        let unanswered: ChangeSet = self.applications[node].unanswered.iter().sum();
+        for (other, peer) in self.network.peers.iter().enumerate().filter(|(other, _)| *other != node) {
+            let early = changes_of(peer.machine.state()) & unanswered;
+            assert_eq!(early, 0, "node {other} has a change that is not durable at node {node}");
+        }
+    }
+
     fn is_outside(&self, node: usize) -> bool {
         self.newcomer == Some(node) && self.admission.is_none()
     }
@@ -267,19 +315,32 @@ impl Cluster {
         let wall_ms = self.reference.wall_ms_after(past, draw);
         let mut author = application.author;
         author.wall_ms = wall_ms;
-        let (ops, expected) = self.reference.draft(past, &mut author, draw);
+        let (mut ops, mut expected) = self.reference.draft(past, &mut author, draw);
+        if draw(12) == 0 {
+            ops.push(ShopOp::Unreadable(Unreadable { number: 1 }));
+            expected = expected.and(Err(Refusal::Unreadable));
+        }
         let id = RequestId(self.reference.next_bit());
-        self.network.step(node, Input::Request(Request::ChangeAll { id, wall_ms, ops }));
+        let request = match &ops[..] {
+            [op] => Request::Change { id, wall_ms, op: op.clone() },
+            _ => Request::ChangeAll { id, wall_ms, ops },
+        };
+        self.network.request(node, request);
 
         let peer = &mut self.network.peers[node];
         if peer.is_disk_hung && peer.notices == [Notice::Refused { id, reason: Refusal::Full }] {
+            record(&Refusal::Full);
             return peer.notices.clear();
         }
         application.author = author;
         match expected {
-            Err(reason) => assert_eq!(take(&mut peer.notices), [Notice::Refused { id, reason }]),
+            Err(reason) => {
+                record(&reason);
+                assert_eq!(take(&mut peer.notices), [Notice::Refused { id, reason }]);
+            }
             Ok(change) => {
                 self.reference.changes.push(change);
+                self.losses.authored[node] |= id.0;
                 application.unanswered.insert(id.0);
                 assert!(application.unanswered.len() <= peer.run.member.config.max_unwritten);
             }
@@ -290,17 +351,39 @@ impl Cluster {
     fn restart(&mut self, node: usize, draw: Draw<'_>) {
         self.network.write(node, draw(4));
         self.observe(node);
-        self.has_lost_ends |= self.awaits_only_ends(node);
+        self.losses.may_lack_ends |= self.awaits_only_ends(node);
+        self.start_wrongly(node, draw);
         self.backups.push((node, self.network.peers[node].disk.clone()));
         let application = &self.applications[node];
-        let shown = changes_of(&application.copy) & !application.outdated;
+        let mut shown = changes_of(&application.copy) & !application.outdated;
         let promised = application.promised.clone();
+        let generations = application.generations.clone();
         self.start(node, draw);
+        if self.hazards.may_drop_changes() {
+            // A pruning can be durable before its notice is released.
+            shown &= !self.losses.unreported(node, &generations, &self.applications[node].generations);
+        }
         assert_eq!(shown & !changes_of(&self.applications[node].copy), 0, "a crash loses changes");
         let found = &self.applications[node].promised;
         let has_decisions = promised.decisions.iter().all(|(of, it)| found.decisions.get(of) >= Some(it));
         let has_prunings = promised.generations.iter().all(|(of, it)| found.generations.get(of) >= Some(it));
         assert!(has_decisions && has_prunings, "a crash turns {promised:?} into {found:?}");
+    }
+
+    /// Recovery must reject the disk of another cluster or node, and the epoch of the run that wrote to it last.
+    fn start_wrongly(&self, node: usize, draw: Draw<'_>) {
+        if self.applications[node].acknowledged == 0 {
+            return;
+        }
+        let peer = &self.network.peers[node];
+        let mut run = peer.run.clone();
+        AntiEntropy::<Store>::renew(&mut run);
+        match draw(3) {
+            0 => run.epoch = peer.run.epoch,
+            1 => run.member.me = NodeId(((node + 1) % self.applications.len()) as u64),
+            _ => Arc::make_mut(&mut run.member.config).cluster = ClusterId(2),
+        }
+        assert!(AntiEntropy::recover(run.clone(), &peer.disk, 0).is_err(), "node {node} starts as {run:?}");
     }
 
     /// Whether the state after a pruning is durable, and the record of its ends is not.
@@ -323,15 +406,17 @@ impl Cluster {
         self.observe(node);
         swap(&mut self.network.peers[node].disk, &mut self.backups[choice].1);
         self.start(node, draw);
+        self.has_restored_beside_older |= self.network.peers.iter().any(|peer| peer.is_old);
     }
 
     fn start(&mut self, node: usize, draw: Draw<'_>) {
         self.hazards.configure(self.network.options(node), draw);
-        // An older release needs room for whole digests, and passes on no ends of epochs.
-        let may_be_older =
-            self.network.max_bytes == usize::MAX && !self.hazards.retires && !self.hazards.restores;
+        // An older release sends whole digests and states in one message, so its messages must not be limited.
+        let may_be_older = self.network.max_bytes == usize::MAX;
         let peer = &mut self.network.peers[node];
         peer.is_old = may_be_older && draw(3) == 0;
+        // It passes on no ends of epochs. That matters only if a pruning has not waited for some disk.
+        self.losses.may_lack_ends |= peer.is_old && (self.hazards.retires || self.hazards.restores);
         peer.is_disk_hung = false;
         self.network.restart(node);
         self.ended[node] |= self.applications[node].acknowledged;
@@ -349,9 +434,15 @@ impl Cluster {
             application.promised = peer.machine.digest();
         }
         for notice in take(&mut peer.notices) {
+            record(&notice);
             match notice {
                 Notice::Restored { state } => application.copy = state,
-                Notice::Joined { changes } => application.join(&changes),
+                Notice::Joined { changes } if self.hazards.may_drop_changes() => {
+                    let before = application.follow_prunings(&changes);
+                    let unreported = self.losses.unreported(node, &before, &application.generations);
+                    application.join(&changes, unreported);
+                }
+                Notice::Joined { changes } => application.join(&changes, 0),
                 Notice::Members { .. }
                 | Notice::Changed { id: ID }
                 | Notice::Refused { id: ID, reason: Refusal::Full } => {}
@@ -365,7 +456,9 @@ impl Cluster {
                     application.outdated = changes_of(&state);
                 }
                 // The report is then a precaution, and no change may be dropped.
-                Notice::Outdated { state } if self.has_lost_ends => assert_eq!(state, application.copy),
+                Notice::Outdated { state } if self.losses.may_lack_ends => {
+                    assert_eq!(state, application.copy)
+                }
                 // The admission reaches some members later than the new one does.
                 Notice::Rejected { from } if self.newcomer.is_some_and(|new| from.0 == new as u64) => {}
                 other => panic!("node {node} reports {other:?}"),
@@ -399,7 +492,7 @@ impl Cluster {
         for node in nodes {
             self.observe(node);
             assert!(self.applications[node].unanswered.is_empty());
-            assert_eq!(json!(self.applications[node].copy.plain()), json!(self.applications[0].copy.plain()));
+            assert_eq!(plain_text(&self.applications[node].copy), plain_text(&self.applications[0].copy));
         }
     }
 
@@ -428,7 +521,7 @@ impl Cluster {
         for at in 0..nodes {
             let members: Vec<NodeId> = self.network.peers[at].machine.members().collect();
             for node in (0..nodes as u64).map(NodeId).filter(|node| !members.contains(node)) {
-                self.network.step(at, Input::Request(Request::Admit { id: ID, node }));
+                self.network.request(at, Request::Admit { id: ID, node });
                 has_admitted = true;
             }
         }

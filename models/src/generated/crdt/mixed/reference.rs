@@ -52,8 +52,12 @@ impl Part {
         sorted(self.writes.iter().map(|write| write.value))
     }
 
-    pub(super) fn sum(&self) -> i64 {
-        self.values().iter().sum()
+    pub(super) fn sum(&self) -> i128 {
+        self.writes.iter().map(|write| i128::from(write.value)).sum()
+    }
+
+    pub(super) fn has_write_of(&self, actor: Actor) -> bool {
+        self.writes.iter().any(|write| write.actor == actor)
     }
 
     /// The last writer: by timestamp, then by dot.

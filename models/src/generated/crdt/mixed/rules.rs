@@ -1,5 +1,7 @@
 //! The documented rules of each type, in terms of the writes that remain.
 
+use std::fmt::Debug;
+
 use quorate::crdt::{
     AddWinsSet, BoundedCounter, BoundedOp, DisableWinsFlag, DotStore, EnableWinsFlag, GSet, List, ListOp,
     LwwMap, LwwRegister, LwwSet, MapOp, MaxRegister, MinRegister, MvRegister, OrMap, PnCounter, RecordMap,
@@ -7,6 +9,7 @@ use quorate::crdt::{
 };
 use quorate::id::NodeId;
 
+use super::record;
 use super::reference::{Editor, Part, sorted};
 
 const KEYS: u8 = 2;
@@ -15,13 +18,20 @@ const NODES: usize = 5;
 /// Below the key of a map: the writes that decide whether it exists, and those of its value.
 const EXISTS: usize = 0;
 const VALUE: usize = 1;
+/// Below a node in a bounded counter: the amounts that it has added, as opposed to received.
+const ADDED: usize = 0;
 
-pub(super) trait Rules: DotStore {
+pub(super) trait Rules: DotStore<Op: Debug> {
     /// Draws an operation, and applies it to the reference.
     fn edit(editor: &mut Editor<'_>) -> Self::Op;
 
     /// Compares what readers see with the reference.
     fn check(&self, part: &Part);
+}
+
+fn recorded<Op: Debug>(op: Op) -> Op {
+    record(&op);
+    op
 }
 
 fn number(value: &u8) -> i64 {
@@ -30,16 +40,20 @@ fn number(value: &u8) -> i64 {
 
 impl Rules for PnCounter {
     fn edit(editor: &mut Editor<'_>) -> i64 {
-        let by = i64::from(editor.byte(5)) - 2;
+        let is_extreme = editor.draw(5) == 0;
+        let by =
+            if is_extreme { [i64::MIN, i64::MAX][editor.draw(2)] } else { i64::from(editor.byte(5)) - 2 };
         if by != 0 {
-            let total = editor.take_own() + by;
-            editor.add(total);
+            // The range limits the total of each run. The sum of all runs may exceed it, even after a pruning.
+            let total = editor.take_own().checked_add(by);
+            editor.refuse_if(total.is_none(), Refusal::Overflow);
+            editor.add(total.unwrap_or(0));
         }
         by
     }
 
     fn check(&self, part: &Part) {
-        assert_eq!(self.value(), part.sum().into(), "{part:?}");
+        assert_eq!(self.value(), part.sum(), "{part:?}");
     }
 }
 
@@ -47,21 +61,28 @@ impl Rules for PnCounter {
 impl Rules for BoundedCounter {
     fn edit(editor: &mut Editor<'_>) -> BoundedOp {
         let me = editor.actor().node.0.try_into().unwrap();
-        let rights = editor.part().child(me).sum().max(0);
+        let own = editor.part().child(me);
+        if own.child(ADDED).has_write_of(editor.actor()) && editor.draw(8) == 0 {
+            editor.refuse_if(true, Refusal::Overflow);
+            return recorded(BoundedOp::Add(u64::MAX));
+        }
+        let rights = i64::try_from(own.sum().max(0)).unwrap();
         if rights == 0 && editor.draw(8) > 0 || editor.draw(4) == 0 {
             let amount = editor.byte(9);
-            editor.within(me, |editor| editor.add(amount.into()));
-            return BoundedOp::Add(amount.into());
+            if amount > 0 {
+                editor.within(me, |editor| editor.within(ADDED, |editor| editor.add(amount.into())));
+            }
+            return recorded(BoundedOp::Add(amount.into()));
         }
         let amount = [1, 1, rights / 2, rights / 2, rights, rights + 1][editor.draw(6)];
         editor.refuse_if(amount > rights, Refusal::InsufficientRights);
         editor.within(me, |editor| editor.add(-amount));
         if editor.draw(3) == 0 {
-            return BoundedOp::Subtract(amount.unsigned_abs());
+            return recorded(BoundedOp::Subtract(amount.unsigned_abs()));
         }
         let to = editor.draw(NODES);
         editor.within(to, |editor| editor.add(amount));
-        BoundedOp::Transfer { to: NodeId(to as u64), amount: amount.unsigned_abs() }
+        recorded(BoundedOp::Transfer { to: NodeId(to as u64), amount: amount.unsigned_abs() })
     }
 
     fn check(&self, part: &Part) {
@@ -166,11 +187,8 @@ macro_rules! set {
         impl Rules for $set<u8> {
             fn edit(editor: &mut Editor<'_>) -> SetOp<u8> {
                 let element = editor.byte(ELEMENTS);
-                if editor.within(element.into(), $edit) {
-                    SetOp::Add(element)
-                } else {
-                    SetOp::Remove(element)
-                }
+                let adds = editor.within(element.into(), $edit);
+                recorded(if adds { SetOp::Add(element) } else { SetOp::Remove(element) })
             }
 
             fn check(&self, part: &Part) {
@@ -214,6 +232,18 @@ impl Rules for List<u8> {
             editor.refuse_if(to == len, Refusal::OutOfRange);
             return ListOp::Move { from: editor.draw(len), to };
         }
+        if editor.draw(3) == 0 {
+            // We don't know the order, so a splice removes either all items or none, unless it is out of range.
+            let gap = editor.draw(len + 1);
+            let (index, remove) = [(gap, 0), (gap, 0), (0, len), (gap, len - gap + 1)][editor.draw(4)];
+            editor.refuse_if(index + remove > len, Refusal::OutOfRange);
+            if remove > 0 {
+                editor.clear();
+            }
+            let values: Vec<u8> = (0..editor.draw(4)).map(|_| editor.byte(u8::MAX)).collect();
+            values.iter().for_each(|value| editor.add(number(value)));
+            return ListOp::Splice { index, remove, values };
+        }
         let value = editor.byte(u8::MAX);
         editor.add(value.into());
         ListOp::Insert(editor.draw(len + 1), value)
@@ -248,9 +278,9 @@ impl<S: Rules> Rules for OrMap<u8, S> {
         let key = editor.byte(KEYS);
         if editor.draw(4) == 0 {
             editor.within(key.into(), Editor::clear);
-            return MapOp::Remove(key);
+            return recorded(MapOp::Remove(key));
         }
-        MapOp::Update(key, editor.within(key.into(), S::edit))
+        recorded(MapOp::Update(key, editor.within(key.into(), S::edit)))
     }
 
     check_map!(|part| (!part.writes.is_empty()).then_some(part));
@@ -283,17 +313,17 @@ impl<S: Rules> Rules for RecordMap<u8, S> {
             match (editor.draw(10), insertion) {
                 (0, _) | (1..=5, Some(_)) => {
                     editor.refuse_if(insertion.is_none(), Refusal::UnknownKey);
-                    RecordMapOp::Update(key, editor.within(insertion.unwrap_or(VALUE), S::edit))
+                    recorded(RecordMapOp::Update(key, editor.within(insertion.unwrap_or(VALUE), S::edit)))
                 }
                 (6 | 7, _) => {
                     editor.clear();
-                    RecordMapOp::Remove(key)
+                    recorded(RecordMapOp::Remove(key))
                 }
                 _ => {
                     editor.clear();
                     let insertion = editor.within(EXISTS, |editor| editor.replace_stamped(1));
                     let ops = (0..editor.draw(4)).map(|_| editor.within(insertion, S::edit));
-                    RecordMapOp::Insert(key, ops.collect())
+                    recorded(RecordMapOp::Insert(key, ops.collect()))
                 }
             }
         })

@@ -1,13 +1,15 @@
 //! Three states exchange changes in every form. They have either wrong clocks and backups, or collections.
 
-use quorate::clock::Epoch;
-use quorate::crdt::{Crdt, Delta, Document, Fields, GCounter, Plain, Replica};
+use std::mem::replace;
+
+use quorate::clock::{Actor, Epoch};
+use quorate::crdt::{Crdt, Delta, Document, Fields, GCounter, Refusal, Replica};
 use quorate::id::NodeId;
-use serde_json::json;
+use serde_json::Value;
 
 use super::super::received;
 use super::reference::{Author, ChangeSet, Draw, MAX_AHEAD_MS, Reference};
-use super::{Dice, Focus, Run, Shop, State};
+use super::{Dice, Focus, Run, Shop, ShopOp, State, plain_text, record};
 
 const NODES: usize = 3;
 
@@ -54,6 +56,21 @@ fn start(node: usize, draw: Draw<'_>) -> (Replica, Author) {
     (replica, author)
 }
 
+/// A second process with the epoch of `actor` would reuse a dot of `state`, so it must not change anything.
+fn reuse_epoch(state: &mut State, actor: Actor, draw: Draw<'_>) {
+    let Some(all_but_one) = state.seen().last(actor).checked_sub(1) else { return };
+    let mut replica = Replica::resumed(actor, [0, all_but_one][draw(2)]);
+    let before = state.clone();
+    let result = match draw(4) {
+        0 => state.apply(&mut replica, ShopOp::Changes(1)),
+        1 => state.apply_all(&mut replica, [ShopOp::Changes(1)]),
+        2 => state.collect(&mut replica, before.seen()),
+        _ => state.compact(&mut replica, &before),
+    };
+    assert_eq!(result.err().inspect(record), Some(Refusal::EpochInUse));
+    assert_eq!(*state, before);
+}
+
 /// A release that joins almost all fields without their types.
 #[derive(Clone, Default, PartialEq, Fields)]
 struct OlderShop {
@@ -97,7 +114,7 @@ impl Group {
         } else {
             state.apply_all(replica, ops).map(|delta| vec![delta])
         };
-        assert_eq!(deltas.as_ref().err(), expected.as_ref().err());
+        assert_eq!(deltas.as_ref().err(), expected.as_ref().err().inspect(record));
         for delta in deltas.into_iter().flatten() {
             assert!(delta.follows(&twin));
             assert_eq!(twin.join(&delta), !delta.is_empty());
@@ -117,7 +134,8 @@ impl Group {
         let loaded = State::from_saved(&saved.unwrap()).unwrap();
         assert_eq!(loaded, *state);
         *state = loaded;
-        self.runs[at] = start(at, draw);
+        let (ended, _) = replace(&mut self.runs[at], start(at, draw));
+        reuse_epoch(state, ended.actor(), draw);
     }
 
     /// Some deltas arrive in any order, and then the rest in one piece.
@@ -145,8 +163,9 @@ impl Group {
         });
         *changes |= sender.changes;
 
-        let after = json!(state.plain());
-        for (field, before) in json!(twin.plain()).as_object().unwrap() {
+        let [before, after] =
+            [&twin, state].map(|it| serde_json::from_str::<Value>(&plain_text(it)).unwrap());
+        for (field, before) in before.as_object().unwrap() {
             assert!(after[field] == *before || reported.contains(&field.as_str()), "{field} is not reported");
         }
         if draw(8) == 0 {

@@ -142,6 +142,7 @@ impl BreakerModel {
         let length = self.base_lease();
         self.leases.iter_mut().for_each(|lease| lease.length = length);
         self.samples.iter_mut().for_each(|sample| sample.pause = None);
+        self.announced = None;
     }
 
     pub(crate) fn pass_time(&mut self, now: Duration) {

@@ -71,7 +71,7 @@ impl RetryModel {
     fn fail(&mut self, class: Class, now: Duration, jitter: u32) {
         self.running -= 1;
         if let Class::Overloaded { retry_after } = class {
-            self.paused_until = self.paused_until.max(now + retry_after);
+            self.paused_until = self.paused_until.max(now.saturating_add(retry_after));
         }
         if self.running > 0 {
             return;
@@ -85,7 +85,7 @@ impl RetryModel {
             Class::Overloaded { .. } => self.config.overloaded,
             _ => None,
         };
-        self.next_at = backoff.map(|backoff| self.resumes_at(now) + self.wait(backoff, jitter));
+        self.next_at = backoff.map(|backoff| self.resumes_at(now).saturating_add(self.wait(backoff, jitter)));
         self.end = match self.next_at {
             None => Some(End::NotRepeatable),
             Some(_) if !self.has_retries() => Some(End::Exhausted),
