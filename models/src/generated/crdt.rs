@@ -46,6 +46,7 @@ pub(super) const GENERATORS: &[Generator] = &[
     transfers::LINKS,
     transfers::SENDERS,
     transfers::FAULTS,
+    transfers::FSYNCS,
     flow::STREAMS,
     flow::REPETITIONS,
     flow::SIZES,

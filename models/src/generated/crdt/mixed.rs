@@ -135,7 +135,7 @@ fn edit_field<R, S: Rules>(editor: &mut Editor<'_>, number: usize, _: fn(&R) -> 
     editor.within(number, S::edit)
 }
 
-/// What readers see, as JSON. A counter may exceed the integers of `serde_json::Value`, so we return the text.
+/// What readers see, as JSON. This is text, because a counter may not fit into a `serde_json::Value`.
 fn plain_text(state: &State) -> String {
     serde_json::to_string(&state.plain()).unwrap()
 }

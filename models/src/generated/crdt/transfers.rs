@@ -1,6 +1,6 @@
 //! State transfer: a replica fetches what it lacks in chunks. The judges read the messages, as a receiver does.
 
-use quorate::crdt::sync::AntiEntropy;
+use quorate::crdt::sync::{AntiEntropy, Notice};
 use quorate::crdt::{LwwRegister, MapOp, OrMap};
 use quorate::durable::{Image, Recover};
 
@@ -37,6 +37,12 @@ pub(super) const FAULTS: Generator = Generator {
     claim: "transfers survive any faults",
     must_reach: &[],
     run: |run| repeat(run, 1, STEPS, transfer_under_faults),
+};
+
+pub(super) const FSYNCS: Generator = Generator {
+    claim: "no offer or chunk reveals a change before it is durable",
+    must_reach: &[],
+    run: |run| repeat(run, 2, 10, transfer_during_fsyncs),
 };
 
 pub(super) fn write(network: &mut Notes, node: usize, key: usize, bytes: usize) {
@@ -336,6 +342,24 @@ fn fetch_from_many(dice: &mut Dice, run: &mut Run) {
     at_most(intervals, if dead.is_some() { 6 } else { 2 }, "the intervals until the state arrives");
     dead.into_iter().for_each(|node| network.peers[node].is_cut_off = false);
     at_most(network.rest(), 4, "the intervals until the waiting senders are silent");
+}
+
+/// The sender's disk makes one record durable at a time. Chunks and repeated offers do not wait for the disk.
+fn transfer_during_fsyncs(dice: &mut Dice, _: &mut Run) {
+    let mut network = Notes::configured(2, 2000, |config| config.max_message_delay = None);
+    network.rest();
+    network.peers[SENDER].is_disk_hung = true;
+    for key in 0..10 {
+        write(&mut network, SENDER, key, dice.pick(&[10, 1500, 3000]));
+        network.write(SENDER, dice.index(2));
+        network.pass(dice.index(4));
+        let notices = network.peers[SENDER].notices.iter();
+        let durable = notices.filter(|notice| matches!(notice, Notice::Changed { .. })).count();
+        at_most(network.peers[RECEIVER].machine.state().len(), durable, "the notes at the receiver");
+    }
+    network.peers[SENDER].is_disk_hung = false;
+    network.write(SENDER, usize::MAX);
+    network.rest();
 }
 
 fn transfer_under_faults(dice: &mut Dice, _: &mut Run) {

@@ -347,7 +347,7 @@ impl Pure {
         );
     }
 
-    /// Notes that we have finished `token`. Returns whether it was outstanding: neither finished nor dismissed.
+    /// Notes that we have finished `token`. Returns false if it was already finished or dismissed.
     fn release(&mut self, token: Token) -> bool {
         let Some(position) = self.held.iter().position(|(held, _)| *held == token) else { return false };
         let (_, call) = self.held.remove(position);

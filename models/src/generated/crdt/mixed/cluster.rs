@@ -222,7 +222,8 @@ impl Cluster {
         let network = &mut self.network;
         let peer = &mut network.peers[node];
         match draw(24) {
-            0..=4 => self.change(node, draw),
+            0..=3 => self.change(node, draw),
+            4 => self.change_during_fsync(node, draw),
             5 | 6 => {
                 self.restart(node, draw);
                 self.change(node, draw);
@@ -347,6 +348,21 @@ impl Cluster {
         }
     }
 
+    /// The first of two changes may become durable without the second, and messages flow in between.
+    fn change_during_fsync(&mut self, node: usize, draw: Draw<'_>) {
+        let was_hung = replace(&mut self.network.peers[node].is_disk_hung, true);
+        self.change(node, draw);
+        self.change(node, draw);
+        self.network.write(node, 1 + draw(3));
+        self.network.deliver(draw(20));
+        self.observe(node);
+        self.check_unsent(node);
+        if !was_hung {
+            self.network.peers[node].is_disk_hung = false;
+            self.network.write(node, usize::MAX);
+        }
+    }
+
     /// A crash, after which the node must have all that it has shown.
     fn restart(&mut self, node: usize, draw: Draw<'_>) {
         self.network.write(node, draw(4));
@@ -370,7 +386,7 @@ impl Cluster {
         assert!(has_decisions && has_prunings, "a crash turns {promised:?} into {found:?}");
     }
 
-    /// Recovery must reject the disk of another cluster or node, and the epoch of the run that wrote to it last.
+    /// Recovery must reject the disk of another cluster or node, and the epoch of its latest writer.
     fn start_wrongly(&self, node: usize, draw: Draw<'_>) {
         if self.applications[node].acknowledged == 0 {
             return;
@@ -411,7 +427,7 @@ impl Cluster {
 
     fn start(&mut self, node: usize, draw: Draw<'_>) {
         self.hazards.configure(self.network.options(node), draw);
-        // An older release sends whole digests and states in one message, so its messages must not be limited.
+        // An older release sends whole digests and states in one piece, so it needs unlimited messages.
         let may_be_older = self.network.max_bytes == usize::MAX;
         let peer = &mut self.network.peers[node];
         peer.is_old = may_be_older && draw(3) == 0;
@@ -457,7 +473,7 @@ impl Cluster {
                 }
                 // The report is then a precaution, and no change may be dropped.
                 Notice::Outdated { state } if self.losses.may_lack_ends => {
-                    assert_eq!(state, application.copy)
+                    assert_eq!(state, application.copy);
                 }
                 // The admission reaches some members later than the new one does.
                 Notice::Rejected { from } if self.newcomer.is_some_and(|new| from.0 == new as u64) => {}

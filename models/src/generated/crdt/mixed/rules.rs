@@ -44,7 +44,7 @@ impl Rules for PnCounter {
         let by =
             if is_extreme { [i64::MIN, i64::MAX][editor.draw(2)] } else { i64::from(editor.byte(5)) - 2 };
         if by != 0 {
-            // The range limits the total of each run. The sum of all runs may exceed it, even after a pruning.
+            // The range limits the total of each run. The sum of all runs may exceed it, even if pruned.
             let total = editor.take_own().checked_add(by);
             editor.refuse_if(total.is_none(), Refusal::Overflow);
             editor.add(total.unwrap_or(0));
@@ -233,7 +233,7 @@ impl Rules for List<u8> {
             return ListOp::Move { from: editor.draw(len), to };
         }
         if editor.draw(3) == 0 {
-            // We don't know the order, so a splice removes either all items or none, unless it is out of range.
+            // We don't know the order, so a splice that is in range removes either all items or none.
             let gap = editor.draw(len + 1);
             let (index, remove) = [(gap, 0), (gap, 0), (0, len), (gap, len - gap + 1)][editor.draw(4)];
             editor.refuse_if(index + remove > len, Refusal::OutOfRange);
