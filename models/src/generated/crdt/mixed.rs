@@ -18,14 +18,14 @@ use quorate::crdt::{
     RecordMap, RemoveWinsSet, TwoPhaseSet,
 };
 
-use super::{Dice, Generator, Run, record, sometimes};
+use super::{Dice, Generator, Run, record, repeat, sometimes};
 use reference::{Editor, Part};
 use rules::Rules;
 
 pub(super) const STATES: Generator = Generator {
     claim: "all types follow their rules, under wrong clocks and under collections",
     must_reach: &[],
-    run: |run| sometimes(run, 3, 60, states::run),
+    run: |run| repeat(run, 1, 60, states::run),
 };
 
 pub(super) const CLUSTERS: Generator = Generator {
@@ -93,9 +93,10 @@ impl Focus {
         Self { shop: (0..SHOP_FIELDS).collect(), card: (first..CARD_FIELDS).step_by(Self::KINDS).collect() }
     }
 
-    /// Some of the fields that a collection or a pruning changes.
+    /// Some of the fields that a collection or a pruning changes, and the two-phase set, whose tombstones
+    /// must survive both.
     fn of_garbage(dice: &mut Dice) -> Self {
-        let card = if dice.one_in(2) { vec![0, 10, 12, 14] } else { vec![11, 13] };
+        let card = if dice.one_in(2) { vec![0, 9, 10, 12, 14] } else { vec![9, 11, 13] };
         Self { card, ..Self::any(dice) }
     }
 

@@ -210,7 +210,7 @@ set!(LwwSet, last_enables, |editor| {
     adds
 });
 set!(GSet, all_enable, |editor| {
-    let adds = editor.draw(12) > 0;
+    let adds = editor.draw(6) > 0;
     editor.refuse_if(!adds, Refusal::Final);
     editor.replace(1);
     adds
@@ -311,7 +311,7 @@ impl<S: Rules> Rules for RecordMap<u8, S> {
         editor.within(key.into(), |editor| {
             let insertion = editor.part().child(EXISTS).winner().map(|write| write.id);
             match (editor.draw(10), insertion) {
-                (0, _) | (1..=5, Some(_)) => {
+                (0 | 1, _) | (2..=5, Some(_)) => {
                     editor.refuse_if(insertion.is_none(), Refusal::UnknownKey);
                     recorded(RecordMapOp::Update(key, editor.within(insertion.unwrap_or(VALUE), S::edit)))
                 }
