@@ -4,9 +4,11 @@
 // |---|---|
 // | `tally.rs` | the state machine |
 // | `workload.rs` | every request under every option and fault; each step is judged |
+// | `bare.rs` | every request of Raft without a replica, over small messages |
 // | `group.rs` | a cluster without delays, in which the following runs know the time of each effect |
 // | `leadership.rs` | elections, transfers, priorities, graceful stops, and the limits of proposals |
 // | `timing.rs` | repetitions, timeouts and log time |
+// | `overload.rs` | which writes wait in the queue of an overloaded node, and what becomes of them |
 // | `members.rs` | the barrier, promotions, removals and refused changes |
 // | `lagging.rs` | when snapshots are saved, retained and sent |
 // | `quota.rs` | the room of a disk, and full disks |
@@ -17,6 +19,7 @@
 // | `client.rs`, `addresses.rs`, `sources.rs`, `hosts.rs` | the decisions that need no cluster |
 
 mod addresses;
+mod bare;
 mod client;
 mod damage;
 mod disk;
@@ -26,6 +29,7 @@ mod hosts;
 mod lagging;
 mod leadership;
 mod members;
+mod overload;
 mod quota;
 mod sources;
 mod tally;
@@ -58,6 +62,8 @@ pub(super) const GENERATORS: &[Generator] = &[
     sources::SOURCES,
     hosts::HOSTS,
     timing::TIMING,
+    overload::OVERLOAD,
+    bare::BARE_RAFT,
 ];
 
 type Replica = replicated::Replica<Tally>;

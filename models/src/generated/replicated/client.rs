@@ -3,19 +3,21 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate::id::{NodeId, RequestId};
+use quorate::durable::Recover;
+use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::internal::replicated::Asked;
-use quorate::raft::{ChangeError, Refusal};
+use quorate::raft::{self, ChangeError, Refusal};
 use quorate::replicated::client::{
     Attempts, RetrySchedule, RetryTiming, SessionClient, SessionEnd, SessionWrite, WriteStep,
 };
-use quorate::replicated::{Cause, CommandNumber, Error, SessionId};
+use quorate::replicated::{Cause, CommandNumber, Config, Error, Member, SessionId};
 use quorate::retryable::Retryable;
 use quorate::time::Time;
 
-use super::{Notice, Request, Summary, ms};
+use super::{Notice, Replica, Request, Store, Summary, ms};
 use crate::generated::dice::Dice;
 use crate::generated::generator::{Generator, Run};
+use crate::generated::inputs::record;
 
 const BLOCKED: &str = "an old write blocks the session of a client";
 const MAX_IDLE: Duration = ms(100);
@@ -126,6 +128,9 @@ fn check_retries(dice: &mut Dice) {
 fn check_verdicts(cause: Cause) {
     let id = RequestId(1);
     let applied = Notice::Applied { id, response: String::new() };
+    let config = Config::new(raft::Config::new(ClusterId(1), [NodeId(1)]));
+    let member = Member { me: NodeId(1), config: config.into() };
+    let status = Replica::recover(member, &Store::default(), 0).unwrap().status();
     // Each kind has its answer, whether it changes what is stored, and whether it has any effect.
     let kinds = [
         (Asked::Write, applied.clone(), true, true),
@@ -135,9 +140,11 @@ fn check_verdicts(cause: Cause) {
         (Asked::Read, Notice::Answered { id, answer: Summary::default() }, false, false),
         (Asked::Page, Notice::Page { id, data: Vec::new().into() }, false, false),
         (Asked::Session, Notice::SessionOpened { id, session: SessionId(1) }, false, false),
+        (Asked::Status, Notice::Status { id, status }, false, false),
     ];
     let error = |is_unknown, cause| if is_unknown { Error::Unknown(cause) } else { Error::NotApplied(cause) };
     for (asked, answer, is_change, has_effect) in &kinds {
+        record(asked);
         assert_eq!(asked.is_change(), *is_change, "{asked:?}");
         assert_eq!(asked.refused(cause), error(*asked == Asked::Attempt, cause), "{asked:?}");
         assert_eq!(asked.abandoned(), error(*has_effect, Cause::Stopped), "{asked:?}");

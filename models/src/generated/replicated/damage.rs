@@ -5,10 +5,11 @@ use std::time::Duration;
 use quorate::durable::Record;
 use quorate::id::NodeId;
 use quorate::raft::{self, CHUNKS, Index, LOG};
-use quorate::replicated::{ARCHIVE, Cause, Error, Halt, Message};
+use quorate::replicated::{ARCHIVE, Cause, CommandNumber, Encoded, Error, Halt, Message, Operation};
 use quorate_check::simulate::to_usize;
 
 use super::group::{ELECTION, Event, Group, HEARTBEAT, INTERVAL, LEADER, SECOND, THIRD};
+use super::tally::Copying;
 use super::{Command, Notice, Request, ms};
 use crate::generated::dice::Dice;
 use crate::generated::generator::{Generator, Run};
@@ -22,8 +23,18 @@ pub(super) const DAMAGE: Generator =
 
 fn run(run: &mut Run) {
     let mut dice = run.dice();
-    let scenarios: [fn(&mut Dice); 8] =
-        [repairs, lost_entry, fetch, readers, damaged_page, other_pages, lost_pages, interrupted_restore];
+    let scenarios: [fn(&mut Dice); 10] = [
+        repairs,
+        lost_entry,
+        fetch,
+        readers,
+        damaged_page,
+        other_pages,
+        lost_pages,
+        interrupted_restore,
+        unreadable_snapshot,
+        unreadable_command,
+    ];
     for _ in 0..2 {
         dice.pick(&scenarios)(&mut dice);
     }
@@ -66,6 +77,44 @@ fn lost_entry(dice: &mut Dice) {
     group.cluster.crash(LEADER, 0);
     let elected = group.run_until(ELECTION * 10, &mut |group| group.leader().is_some());
     assert_eq!(elected.is_none(), is_lost, "only a node with its whole log votes");
+}
+
+/// A snapshot that would not read back replaces no entry, so a restart loses nothing.
+fn unreadable_snapshot(dice: &mut Dice) {
+    let mut group = Group::new(dice, 3, &|config| {
+        config.compact_after_bytes = 200;
+        config.raft.trailing_entries = 0;
+        // With small chunks, the failure comes after some of them are saved.
+        config.raft.max_chunk_bytes = 8;
+    });
+    let node = dice.pick(&[LEADER, SECOND]);
+    (0..dice.below(3)).for_each(|_| group.write(LEADER, Command::of_size(300)));
+    let saved = group.saved(node);
+    group.replica(node).state().copying.set(Copying::Unreadable);
+    (0..3).for_each(|_| group.write(LEADER, Command::of_size(900)));
+    assert!(group.count_notices(node, &Notice::SnapshotFailed) > 0, "a failed snapshot is reported");
+    assert_eq!(group.saved(node), saved, "an unreadable snapshot is not saved");
+    group.cluster.restart(node);
+    group.await_catching_up(node, ELECTION * 10);
+    assert_eq!(group.replica(node).state().summary, group.replica(THIRD).state().summary);
+}
+
+/// A replica halts at a command that it cannot decode, because skipping it could make the states diverge.
+fn unreadable_command(dice: &mut Dice) {
+    let mut group = Group::new(dice, 3, &|_| {});
+    let id = group.ask(SECOND, |id| Request::OpenSession { id });
+    let Ok(Notice::SessionOpened { session, .. }) = group.await_answer(SECOND, id) else {
+        panic!("no session")
+    };
+    let index = Index(group.raft(LEADER).last().index.0 + 1);
+    // Another release of the application forwards a command of another type.
+    let command = Encoded::new(&()).expect("a unit encodes");
+    let number = Some(CommandNumber { session, number: 0, acknowledged: 0 });
+    group.cluster.deliver_to(LEADER, SECOND, Message::Forward(Operation::Write { command, number }));
+    let later = group.submit(LEADER, Command::default());
+    assert_eq!(group.result(LEADER, later), Err(Error::Unknown(Cause::Stopped)));
+    let replica = group.replica(LEADER);
+    assert_eq!((replica.halt(), replica.state().summary.writes), (Some(Halt::UnreadableCommand(index)), 0));
 }
 
 /// The bytes of a page, which are the response of its command.

@@ -30,7 +30,7 @@ mod simulation;
 use quorate::internal;
 
 use crate::generated::generator::{Generator, Run};
-pub(super) use host::promises;
+pub(super) use host::{corruption, promises};
 
 pub(super) const DATABASE: Generator = Generator {
     claim: "a database equals the log under faults, replacements and restores",
@@ -46,7 +46,7 @@ pub(super) const JOBS: Generator = Generator {
 
 fn run(run: &mut Run) {
     let mut dice = run.dice();
-    dice.pick(&jobs::SCENARIOS)(&mut dice);
+    (0..2).for_each(|_| dice.pick(&jobs::SCENARIOS)(&mut dice));
     dice.pick(&files::SCENARIOS)(&mut dice);
-    run.count_events(2);
+    run.count_events(3);
 }

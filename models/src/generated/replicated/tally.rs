@@ -19,9 +19,13 @@ pub(super) struct Command {
     pub(super) padding: String,
     pub(super) seals: bool,
     pub(super) sets_deadline: bool,
+    pub(super) is_keep_alive: bool,
     pub(super) version: u32,
     /// The new number of further bytes in each snapshot.
     pub(super) ballast: Option<u32>,
+    /// If this is set, the encoding has a further byte that the decoder does not expect.
+    #[serde(skip_deserializing, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_unreadable: bool,
 }
 
 impl Command {
@@ -41,9 +45,11 @@ impl Command {
             id,
             padding: "x".repeat(dice.pick(&[0, 0, 1, 5, 20, 60])),
             seals: dice.one_in(5),
-            sets_deadline: dice.one_in(16),
+            sets_deadline: dice.one_in(10),
+            is_keep_alive: dice.one_in(3),
             version: dice.one_in(16).into(),
             ballast: None,
+            is_unreadable: false,
         }
     }
 }
@@ -60,6 +66,9 @@ pub(super) struct Summary {
     pub(super) jump: u64,
     pub(super) clock: Duration,
     pub(super) deadline: Option<Duration>,
+    /// As in `Command`. It is set only in the copy for a snapshot.
+    #[serde(skip_deserializing, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_unreadable: bool,
 }
 
 impl Summary {
@@ -101,6 +110,8 @@ pub(super) enum Copying {
     /// The next snapshot hangs.
     Slow,
     Hung,
+    /// Snapshots do not read back as written.
+    Unreadable,
 }
 
 impl StateMachine for Tally {
@@ -129,7 +140,8 @@ impl StateMachine for Tally {
         if self.copying.get() == Copying::Slow {
             self.copying.set(Copying::Hung);
         }
-        [(self.summary, "x".repeat(self.summary.ballast as usize))]
+        let is_unreadable = self.copying.get() == Copying::Unreadable;
+        [(Summary { is_unreadable, ..self.summary }, "x".repeat(self.summary.ballast as usize))]
     }
 
     fn restore(&mut self, (summary, _): (Summary, String)) {
@@ -166,6 +178,10 @@ impl StateMachine for Tally {
 
     fn may_grow(command: &Command) -> bool {
         !command.padding.is_empty()
+    }
+
+    fn is_keep_alive(command: &Command) -> bool {
+        command.is_keep_alive
     }
 
     fn index_jumped(&mut self, from: Index, to: Index) {

@@ -6,6 +6,8 @@
 //! A [`Part`] acts at once, unless it is held. Then each of its steps is an event. So a world holds only the parts that it is about.
 
 // Declared here, because the generators and the tests include this file by its path.
+#[path = "corruption.rs"]
+pub(crate) mod corruption;
 #[path = "promises.rs"]
 pub(crate) mod promises;
 
@@ -23,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use super::database::{Data, Database, FILE};
 use super::internal::InnerContext;
 use super::internal::replicated::disk::{Echo, Job, JobResult, OnDisk, Response, Stamp};
+use corruption::{CORRUPTION, CorruptStore};
 use promises::{PROMISES, Promises};
 
 pub(super) const INVARIANTS: &str = "a node's own invariants";
@@ -80,8 +83,10 @@ pub(super) enum Event {
     Restart(Outage),
     /// Whether all messages from and to this host are lost.
     Isolate(bool),
-    /// This entry of the store is unreadable, until it is replaced or the node restarts.
+    /// This entry of the store is unreadable, until it is replaced. A restart does not change that.
     Rot(LogId, u64),
+    /// An operator repairs the device, so that all entries are readable again.
+    RepairDevice,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -107,7 +112,7 @@ pub(super) struct Host {
     pub(super) store: Store,
     pub(super) database: Database,
     pub(super) replica: Node,
-    /// An error if the start was refused.
+    /// An error if the start was refused. That is `Halt::Damaged` if the store could not be read.
     pub(super) on_disk: Result<OnDisk<Echo>, Halt>,
     /// The operator's mistake, if any, after which this node may halt.
     pub(super) mistake: Option<Outage>,
@@ -211,6 +216,11 @@ impl Host {
         }
     }
 
+    /// The store as a recovery sees it.
+    pub(super) const fn corrupt_store(&self) -> CorruptStore<'_, Operation> {
+        CorruptStore { store: &self.store, unreadable: &self.unreadable }
+    }
+
     /// The bytes of the snapshot in the store.
     pub(super) fn snapshot_bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
@@ -247,6 +257,7 @@ impl Host {
                 self.has_rotted = true;
                 self.unreadable.insert((log, index));
             }
+            Event::RepairDevice => self.unreadable.clear(),
         }
     }
 
@@ -274,9 +285,28 @@ impl Host {
             is_isolated: self.is_isolated,
             held: self.held.clone(),
             promises: self.promises,
+            has_rotted: !self.unreadable.is_empty(),
+            unreadable: self.unreadable.clone(),
             ..new
         };
+        if self.has_rotted {
+            self.recover_from_corruption(cx);
+        }
         self.feed(Input::Start, cx);
+    }
+
+    /// Repeats the recovery, this time with the unreadable entries, and compares the two results.
+    fn recover_from_corruption(&mut self, cx: &mut impl Context<Self>) {
+        let store = self.corrupt_store();
+        let recovered = Node::recover(self.member(), &store, 0).ok();
+        require(store.permits(recovered.as_ref().map(Node::raft), self.replica.raft()), CORRUPTION, cx);
+        let Some(replica) = recovered else {
+            self.on_disk = Err(Halt::Damaged(self.replica.raft().last().index));
+            return;
+        };
+        self.replica = replica;
+        let stamp = self.database.current.stamp.as_deref();
+        self.on_disk = OnDisk::new(&mut self.replica, stamp, self.database.bytes);
     }
 
     fn advance(&mut self, part: Part, cx: &mut impl Context<Self>) {

@@ -43,7 +43,7 @@ pub(super) struct Judge {
     acknowledged: BTreeMap<SessionId, u64>,
     /// The value of each unanswered write.
     writes: BTreeMap<(NodeId, RequestId), u64>,
-    /// The number of rows when each unanswered linearizable read began.
+    /// The number of rows when each unanswered linearizable read began, or as given to `require_rows`.
     reads: BTreeMap<(NodeId, RequestId), usize>,
     not_applied: BTreeSet<u64>,
 }
@@ -57,7 +57,7 @@ impl Judge {
 
     pub(super) fn on_event(&mut self, node: NodeId, event: &Event) {
         match event {
-            Event::Call(Request::Write { id, command, .. }) => {
+            Event::Call(Request::Write { id, command, .. } | Request::WriteInTerm { id, command, .. }) => {
                 self.writes.extend(value_of(command).map(|value| ((node, *id), value)));
             }
             Event::Call(Request::Read { id, .. }) => _ = self.reads.insert((node, *id), self.rows.len()),
@@ -68,6 +68,11 @@ impl Judge {
             }
             _ => {}
         }
+    }
+
+    /// The read `id` need not be linearizable, but must find at least this many rows.
+    pub(super) fn require_rows(&mut self, node: NodeId, id: RequestId, rows: usize) {
+        self.reads.insert((node, id), rows);
     }
 
     pub(super) fn on_report(&mut self, node: NodeId, report: &Report) -> Checked {

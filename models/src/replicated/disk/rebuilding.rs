@@ -59,7 +59,7 @@ pub(super) fn restore(file: &[u8], founder: Member) -> Result<(Founded, Restored
 /// Recovers from the files that `survivor` would leave if it were killed.
 pub(super) fn recover(survivor: &Host, founder: Member) -> Result<(Founded, Restored), BackupFault> {
     let mut target = Target { survivor: survivor.database.current.clone(), ..Target::default() };
-    let restored = Rebuild::new(new_cluster(founder)?, &mut target).recover(&survivor.store)?;
+    let restored = Rebuild::new(new_cluster(founder)?, &mut target).recover(&survivor.corrupt_store())?;
     Ok((target.founded, restored))
 }
 

@@ -9,7 +9,7 @@ use super::super::ms;
 use super::fixture::{Fixture, KIB, MIB};
 use super::host::{Event, Part};
 use super::internal::replicated::Condition;
-use super::internal::replicated::disk::Job;
+use super::internal::replicated::disk::{Job, OnDisk};
 use crate::generated::dice::Dice;
 
 pub(super) const SCENARIOS: [fn(&mut Dice); 9] =
@@ -181,13 +181,24 @@ fn versions(dice: &mut Dice) {
     assert_eq!(fixture.host(slow).halt(), Some(Halt::UnsupportedVersion(1)));
 }
 
-/// The quota reserves three times the state, and counts no checkpoint twice. A node without room repeats its sync.
+fn set_reusable_bytes(fixture: &mut Fixture, node: NodeId, bytes: u64) {
+    OnDisk::set_reusable_bytes(&mut fixture.cluster.node_mut(node).machine.replica, bytes);
+}
+
+/// The quota reserves three times the state, but counts the reusable part of its files only once, and no
+/// checkpoint twice. A node without room repeats its sync.
 fn quota(dice: &mut Dice) {
     let interval = ms(100);
     let (mut fixture, [leader, follower, _]) = Fixture::new(|config| config.clock_interval = interval);
     // A quarter of the disk is the reserve.
-    let (state_bytes, fits) = dice.pick(&[(24 * MIB, true), (26 * MIB, false)]);
+    let (state_bytes, reusable_bytes, fits) = dice.pick(&[
+        (24 * MIB, 0, true),
+        (26 * MIB, 0, false),
+        (30 * MIB, 9 * MIB, true),
+        (30 * MIB, 6 * MIB, false),
+    ]);
     fixture.set_state_bytes(leader, state_bytes);
+    set_reusable_bytes(&mut fixture, leader, reusable_bytes);
     fixture.write_many(leader, 1);
     fixture.report_space(leader, 0, 100 * MIB - state_bytes);
     let full = Err(Error::NotApplied(Cause::DiskFull(leader)));
@@ -214,7 +225,10 @@ fn quota(dice: &mut Dice) {
 /// A copy begins only if its files and its chunks fit. A marker frees a copy even on a full disk, if it fits itself.
 fn room_for_a_copy(dice: &mut Dice) {
     let (mut fixture, [leader, _, lagging]) = Fixture::lagging(|_| {});
-    fixture.set_state_bytes(leader, 100 * MIB);
+    // A copy omits the reusable part of the files.
+    let reusable_bytes = dice.pick(&[0, 10 * MIB]);
+    fixture.set_state_bytes(leader, 100 * MIB + reusable_bytes);
+    set_reusable_bytes(&mut fixture, leader, reusable_bytes);
     fixture.write_many(leader, 1);
     let free_bytes = 200 * MIB - dice.below(2);
     fixture.report_space(leader, 0, free_bytes);

@@ -4,18 +4,20 @@
 //! A run has three clusters. Each later one is founded on a backup or on a survivor of the one before it, and gets its other members
 //! under faults. The reference judges every report. Once the faults end, each node must serve, with equal data.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::id::{ClusterId, NodeId};
 use quorate::machine::Machine;
-use quorate::raft::{self, CHUNKS, LOG, MemberChange, Status, StoreId};
-use quorate::replicated::{Cause, CommandNumber, Config, Error, Halt, Member, Notice, Replica, Request};
+use quorate::raft::{self, CHUNKS, LOG, MemberChange, Status, StoreId, Term};
+use quorate::replicated::{
+    Cause, CommandNumber, Config, Error, Halt, Member, Notice, Operation, Replica, Request,
+};
 use quorate::wire;
 use quorate_check::simulate::to_u32;
 
-use super::database::{Database, command};
+use super::database::{Database, command, value_of};
 use super::fixture::{Fixture, KIB, MIB, config};
 use super::host::{Event, Outage, PARTS, Part, Report};
 use super::internal::replicated::disk::{Echo, Job};
@@ -32,8 +34,9 @@ const REPLACEMENT: &str = "a node with a database is replaced";
 const RESTORE: &str = "a database is restored from a backup";
 const EXPIRY: &str = "a write to a database finds its session ended";
 const DAMAGE: &str = "a node with a database halts at an unreadable entry";
-pub(super) const STATES: [&str; 7] =
-    [FAILED_JOB, INSTALLATION, RECOVERY, REPLACEMENT, RESTORE, EXPIRY, DAMAGE];
+const SHORTENED: &str = "a node with a database starts past an unreadable entry";
+pub(super) const STATES: [&str; 8] =
+    [FAILED_JOB, INSTALLATION, RECOVERY, REPLACEMENT, RESTORE, EXPIRY, DAMAGE, SHORTENED];
 
 /// The random events of one cluster.
 const EVENTS: usize = 500;
@@ -53,6 +56,10 @@ struct Simulation {
     next_node: u64,
     /// The latest numbered write: its value and its number.
     numbered: Option<(u64, CommandNumber)>,
+    /// The term in which each `WriteInTerm` must be appended, by its value.
+    terms: BTreeMap<u64, Term>,
+    /// The number of committed rows when each node last started.
+    rows_at_start: BTreeMap<NodeId, usize>,
     /// The files of the next cluster.
     successor: Option<Founded>,
     reached: BTreeSet<&'static str>,
@@ -84,6 +91,8 @@ impl Simulation {
             newcomers: Vec::new(),
             next_node: 4,
             numbered: None,
+            terms: BTreeMap::new(),
+            rows_at_start: BTreeMap::new(),
             successor: None,
             reached: BTreeSet::new(),
         };
@@ -127,6 +136,7 @@ impl Simulation {
     }
 
     fn start(&mut self, member: &Member, Founded { store, data }: Founded) {
+        self.rows_at_start.insert(member.me, self.judge().rows.len());
         self.fixture.start(member.me, Config::clone(&member.config), store, Database::with_data(data));
         self.fixture.set_state_bytes(member.me, 100);
     }
@@ -157,7 +167,7 @@ impl Simulation {
         let id = self.fixture.next_id();
         let padding = if self.dice.one_in(8) { self.pick(&[40, 280, SMALL_MESSAGE_BYTES]) } else { 0 };
         let write = |value, number| Request::Write { id, command: command(value, padding), number };
-        let request = match (self.fixture.cluster.choose(16), self.judge().session, self.numbered) {
+        let request = match (self.fixture.cluster.choose(20), self.judge().session, self.numbered) {
             (0, ..) => Request::Read { id, query: () },
             (1, ..) => Request::ReadLocal { id, query: () },
             (2 | 3, None, _) | (6, ..) => Request::OpenSession { id },
@@ -175,6 +185,17 @@ impl Simulation {
                 } else {
                     Request::ReleaseSession(session)
                 }
+            }
+            (9 | 10, ..) => {
+                let judge = self.fixture.cluster.application.as_mut().unwrap();
+                judge.require_rows(node, id, self.rows_at_start[&node]);
+                Request::ReadCaughtUp { id, query: () }
+            }
+            (11 | 12, ..) => {
+                let current = self.fixture.host(node).replica.raft().term();
+                let term = Term(current.0.saturating_sub(self.pick(&[0, 0, 1])));
+                self.terms.insert(id.0, term);
+                Request::WriteInTerm { id, command: command(id.0, padding), term }
             }
             _ => write(id.0, None),
         };
@@ -218,16 +239,22 @@ impl Simulation {
         }
     }
 
-    /// An entry or a chunk becomes unreadable. Either a load finds that, or a scrub.
+    /// An entry or a chunk becomes unreadable. A load finds that, or a scrub, or a restart.
     fn rot(&mut self, node: NodeId) {
         let store = &self.fixture.host(node).store;
         let logs = CHUNKS.into_iter().chain([LOG]);
         let stored: Vec<_> =
             logs.flat_map(|log| store.log(log).map(move |(index, _)| (log, index))).collect();
-        let Some((log, index)) = self.dice.try_pick(&stored) else { return };
+        // Few entries are trailing ones, but only those let a node start, so we favour them.
+        let covered = self.fixture.host(node).replica.status().snapshot.0;
+        let trailing: Vec<_> = stored.iter().copied().filter(|it| it.0 == LOG && it.1 <= covered).collect();
+        let victims = if trailing.is_empty() || self.dice.one_in(3) { stored } else { trailing };
+        let Some((log, index)) = self.dice.try_pick(&victims) else { return };
         self.fixture.event(node, Event::Rot(log, index));
-        if self.dice.one_in(2) {
-            self.scrub(node);
+        match self.dice.below(3) {
+            0 => self.scrub(node),
+            1 => self.restart(node, Outage::PowerCut),
+            _ => {}
         }
     }
 
@@ -237,19 +264,38 @@ impl Simulation {
         }
     }
 
+    /// Restarts `node` with its unreadable entries. If it cannot start, the operator usually repairs the
+    /// device.
     fn restart(&mut self, node: NodeId, outage: Outage) {
         if self.fixture.host(node).has_failed {
             self.reached.insert(FAILED_JOB);
         }
-        if let Some(Halt::Damaged(_)) = self.fixture.host(node).halt() {
+        if let Some(Halt::Damaged(_)) = self.fixture.host(node).replica.halt() {
             self.reached.insert(DAMAGE);
         }
+        let has_unreadable_entry = self.fixture.host(node).unreadable.iter().any(|(log, _)| *log == LOG);
+        self.rows_at_start.insert(node, self.judge().rows.len());
         self.fixture.event(node, Event::Restart(outage));
+        if self.fixture.host(node).halt().is_none() {
+            self.reached.extend(has_unreadable_entry.then_some(SHORTENED));
+        } else if !self.dice.one_in(4) {
+            self.fixture.check();
+            self.fixture.event(node, Event::RepairDevice);
+            self.fixture.event(node, Event::Restart(Outage::Kill));
+        }
+    }
+
+    /// Restarts a halted node. If it lacks data that it cannot read, the operator repairs the device first.
+    fn revive(&mut self, node: NodeId) {
+        if let Some(Halt::Damaged(_)) = self.fixture.host(node).halt() {
+            self.fixture.event(node, Event::RepairDevice);
+        }
+        self.restart(node, Outage::Kill);
     }
 
     fn operate(&mut self, node: NodeId) {
         if self.fixture.host(node).halt().is_some() {
-            return self.restart(node, Outage::Kill);
+            return self.revive(node);
         }
         let founder = self.founder();
         let host = self.fixture.host(node).clone();
@@ -266,7 +312,9 @@ impl Simulation {
                 self.reached.insert(RESTORE);
             }
             2 if host.database.current.stamp.is_some() && host.store.last_index(LOG) > Some(0) => {
-                let (founded, _) = recover(&host, founder).unwrap();
+                let Ok((founded, _)) = recover(&host, founder) else {
+                    return assert!(!host.corrupt_store().is_recoverable(), "a recovery from {node} fails");
+                };
                 assert_eq!(check_recovered(self.judge(), &host, &founded.data.rows), Ok(()));
                 self.successor = Some(founded);
                 self.reached.insert(RECOVERY);
@@ -329,7 +377,7 @@ impl Simulation {
             self.fixture.event(node, Event::Isolate(false));
             self.scrub(node);
             if self.fixture.host(node).halt().is_some() {
-                self.restart(node, Outage::Kill);
+                self.revive(node);
             }
             self.fixture.report_space(node, 0, 4096 * MIB);
         }
@@ -338,7 +386,7 @@ impl Simulation {
             for node in nodes.iter().copied() {
                 self.scrub(node);
                 if let Some(Halt::Damaged(_)) = self.fixture.host(node).halt() {
-                    self.restart(node, Outage::Kill);
+                    self.revive(node);
                 }
             }
             self.admit_newcomers();
@@ -372,6 +420,13 @@ impl Simulation {
                 report
             {
                 self.reached.insert(EXPIRY);
+            }
+            if let Report::Committed(_, entry) = report
+                && let Some(Operation::Write { command, .. }) = entry.command()
+                && let Some(term) =
+                    command.decode().as_ref().and_then(value_of).and_then(|it| self.terms.get(&it))
+            {
+                assert_eq!(entry.term, *term, "a write is appended in another leadership");
             }
         }
     }

@@ -22,6 +22,7 @@ use super::step::Step;
 use super::tally::Copying;
 use super::verdicts::Verdicts;
 use super::{Dice, NODES, Notice, Raft, Replica, Request, ms, options};
+use crate::generated::inputs::record;
 
 pub(super) struct Fixture {
     pub(super) cluster: Cluster<Replica>,
@@ -227,6 +228,9 @@ impl Fixture {
 
     fn step(&mut self, node: NodeId, input: InputOf<Replica>) {
         if self.cluster.node(node).is_up() {
+            if let Input::Request(request) = &input {
+                record(request);
+            }
             self.cluster.step(node, input);
             self.end_step(node, Trigger::Other);
         }

@@ -33,7 +33,7 @@ pub(super) fn session_limits(dice: &mut Dice) -> SessionLimits {
     }
 }
 
-fn raft_config(voters: &[NodeId], dice: &mut Dice) -> raft::Config {
+pub(crate) fn raft_config(voters: &[NodeId], dice: &mut Dice) -> raft::Config {
     let mut config = raft::Config::new(ClusterId(1), voters.iter().copied());
     let shortest = ms(dice.pick(&[120, 200]));
     config.election_timeout = Delay::between(shortest, shortest + ms(100));

@@ -6,6 +6,7 @@ use quorate::raft::Index;
 use quorate::replicated::{Cause, CommandNumber, Encoded, Operation, Rules, SessionId, SessionLimits};
 
 use super::tally::{Command, Summary};
+use crate::generated::inputs::record;
 
 #[derive(Default)]
 pub(super) struct Reference {
@@ -39,6 +40,7 @@ pub(super) enum Outcome {
 
 impl Reference {
     pub(super) fn apply(&mut self, index: Index, operation: &Operation) -> Outcome {
+        record(operation);
         match *operation {
             Operation::Write { ref command, number: None } => {
                 return Outcome::Written(self.run(index, command));

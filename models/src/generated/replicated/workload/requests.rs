@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::id::{NodeId, RequestId};
+use quorate::id::{LogId, NodeId, RequestId};
 use quorate::internal::replicated::set_share;
 use quorate::machine::Machine;
 use quorate::raft::{CHUNKS, LOG, MemberChange, Status, StoreId, Term};
@@ -11,6 +11,9 @@ use quorate::replicated::{CommandNumber, SessionId};
 use super::faults::Fixture;
 use super::tally::Command;
 use super::{Dice, NODES, Raft, Request};
+
+/// The ids of sessions that no cluster opens.
+pub(super) const NEVER_OPENED: [SessionId; 2] = [SessionId(0), SessionId(u64::MAX)];
 
 pub(super) struct Clients {
     dice: Dice,
@@ -85,7 +88,8 @@ impl Clients {
 
     pub(super) fn write(&mut self, fixture: &mut Fixture, node: NodeId) -> RequestId {
         let id = self.next_id();
-        let command = Command { id: id.0, padding: "x".to_owned(), ..Command::default() };
+        let is_keep_alive = self.dice.one_in(3);
+        let command = Command { id: id.0, padding: "x".to_owned(), is_keep_alive, ..Command::default() };
         fixture.ask(node, id, Request::Write { id, command, number: None });
         id
     }
@@ -97,23 +101,38 @@ impl Clients {
 
     fn request(&mut self, fixture: &Fixture, node: NodeId, id: RequestId) -> Request {
         let replica = fixture.cluster.machine(node);
-        let command = Command::random(id.0, &mut self.dice);
-        match (self.dice.below(30), self.dice.recent(&fixture.verdicts.sessions, 2)) {
+        let is_unreadable = self.dice.one_in(40);
+        let command = Command { is_unreadable, ..Command::random(id.0, &mut self.dice) };
+        match (self.dice.below(32), self.dice.recent(&fixture.verdicts.sessions, 2)) {
             (0..6, _) => Request::Write { id, command, number: None },
             (6..8, _) => {
-                let term = Term(replica.raft().term().0.saturating_sub(self.dice.pick(&[0, 0, 0, 1])));
+                let term =
+                    Term(replica.raft().term().0.saturating_add_signed(self.dice.pick(&[0, 0, 0, 0, -1, 1])));
                 Request::WriteInTerm { id, command, term }
             }
             (8..18, _) => Request::Read { id, query: () },
             (18..21, _) => Request::ReadCaughtUp { id, query: () },
             (21, _) => Request::ReadLocal { id, query: () },
-            (22, _) => Request::ReadPage { id, page: self.dice.below(replica.state().summary.pages + 1) },
+            (22, _) => {
+                let page = self.dice.below(replica.state().summary.pages + 1);
+                Request::ReadPage { id, page: self.dice.pick(&[page, page, page, u64::MAX]) }
+            }
+            (30, _) => Request::Status { id },
+            (31, _) => {
+                // In session 0, this has the shape of a probe from the node `acknowledged`.
+                let session = self.dice.pick(&NEVER_OPENED);
+                let number = CommandNumber { session, number: id.0, acknowledged: self.dice.below(6) };
+                Request::Write { id, command, number: Some(number) }
+            }
             (24.., Some(session)) => {
                 // A new number, a gap, or a retry.
                 let commands = self.numbered.entry(session).or_default();
                 let highest = commands.last_key_value().map_or(0, |(number, _)| *number);
                 let number = (highest + self.dice.below(5)).saturating_sub(2);
-                let acknowledged = number.saturating_sub(self.dice.below(4));
+                // A confused client acknowledges the very command that it sends.
+                let is_confused = self.dice.one_in(16);
+                let acknowledged =
+                    if is_confused { number + 1 } else { number.saturating_sub(self.dice.below(4)) };
                 let command = commands.entry(number).or_insert(command).clone();
                 Request::Write { id, command, number: Some(CommandNumber { session, number, acknowledged }) }
             }
@@ -126,7 +145,7 @@ impl Clients {
         let replica = fixture.cluster.machine(node);
         // Other damage would halt the node.
         let is_restored = replica.raft().applying() >= replica.raft().log_start().index;
-        let request = match (self.dice.below(6), self.dice.recent(&fixture.verdicts.sessions, 5)) {
+        let request = match (self.dice.below(7), self.dice.recent(&fixture.verdicts.sessions, 5)) {
             (0, Some(session)) => Request::CloseSession(session),
             (1, Some(session)) => Request::ReleaseSession(session),
             (2, _) => Request::Damaged { log: LOG, index: replica.applied().0 },
@@ -138,6 +157,11 @@ impl Clients {
                 let is_paced = self.dice.one_in(2);
                 return set_share(replica, entries, bytes, is_paced);
             }
+            // No such entry exists, so the report must have no effect.
+            (5, _) => Request::Damaged {
+                log: self.dice.pick(&[LOG, LogId(99)]),
+                index: self.dice.pick(&[0, u64::MAX]),
+            },
             _ => Request::CatchUp,
         };
         fixture.send(node, request);

@@ -10,8 +10,10 @@ use quorate::time::Time;
 
 use super::consensus::{Consensus, Moment};
 use super::reference::{Outcome, Reference};
+use super::requests::NEVER_OPENED;
 use super::tally::{Command, Summary};
 use super::{Entry, NODES, Notice, Replica, Request, ms, to_usize};
+use crate::generated::inputs::record;
 
 #[derive(Default)]
 pub(super) struct Verdicts {
@@ -181,7 +183,8 @@ impl Verdicts {
         // A node acknowledges its own session by a write without a command.
         let Some(command) = command.decode::<Command>() else { return };
         assert!(command.version <= self.reference.version, "{command:?} precedes its version");
-        let of_client = number.filter(|number| self.sessions.contains(&number.session));
+        let of_client =
+            number.filter(|it| self.sessions.contains(&it.session) || NEVER_OPENED.contains(&it.session));
         let change = self.change(command.id);
         let name = |number: CommandNumber| (number.session, number.number);
         assert_eq!(of_client.map(name), change.number.map(name), "{command:?}");
@@ -204,6 +207,7 @@ impl Verdicts {
                 Request::Write { command, .. } | Request::WriteInTerm { command, .. },
                 Notice::Applied { response, .. },
             ) => {
+                assert!(!command.is_unreadable, "{call:?} runs as another command");
                 assert_eq!(Some(&response), self.reference.responses.get(&command.id), "{call:?}");
             }
             (Request::Read { .. }, Notice::Answered { answer, .. }) => {
@@ -224,6 +228,13 @@ impl Verdicts {
                 assert!(owner == node && index > start, "{session} belongs to another process");
                 self.sessions.push(session);
             }
+            (Request::Status { .. }, Notice::Status { status, .. }) => {
+                let state = self.state_at(status.applied.index);
+                assert_eq!(
+                    (status.version, status.level, status.sessions, status.response_bytes),
+                    (state.version, state.level, state.sessions.len(), state.response_bytes)
+                );
+            }
             (Request::ChangeMembers { .. }, Notice::Done { id }) => {
                 assert!(self.change(id.0).is_committed, "{call:?}");
             }
@@ -240,12 +251,16 @@ impl Verdicts {
     }
 
     fn check_failure(&mut self, replica: &Replica, call: &Call, error: Error, now: Time) {
+        record(&error);
         let (Error::NotApplied(cause) | Error::Unknown(cause)) = error;
         let is_denied = matches!(error, Error::NotApplied(_));
         let config = replica.config();
         let is_true = match (&call.request, cause) {
             (_, Cause::TimedOut | Cause::NeedsVersion(_)) => {
                 now.since(call.began.time) >= config.request_timeout
+            }
+            (Request::Write { command, .. } | Request::WriteInTerm { command, .. }, Cause::NotEncodable) => {
+                command.is_unreadable
             }
             (_, Cause::Full) => now == call.began.time,
             (_, Cause::DiskFull(_)) => config.enforce_quota,
