@@ -146,7 +146,9 @@ impl MemberReport {
             waits_for: health.waits_for.as_ref().map(ToString::to_string),
             blocked: matches!(
                 health.waits_for,
-                Some(Obstacle::Contact | Obstacle::OtherStore | Obstacle::DiskFull)
+                Some(
+                    Obstacle::Contact | Obstacle::OtherStore | Obstacle::DiskFull | Obstacle::LeaderDiverged
+                )
             ),
         })
     }

@@ -210,6 +210,9 @@ pub enum Obstacle {
     /// An operator: the member replies, but has stored none of the entries that it lacks for longer than
     /// [`disk_timeout`](raft::Config::disk_timeout).
     Stuck,
+    /// An operator: the member needs a copy of a state on disk. The leader sends none, because its own state
+    /// has [diverged](Status::diverged) and may be wrong.
+    LeaderDiverged,
 }
 
 impl Condition {
@@ -326,6 +329,10 @@ impl fmt::Display for Obstacle {
                 f.write_str("its disk is too small, so it cannot follow: enlarge it, or delete data")
             }
             Self::Stuck => f.write_str("it replies, but stores no entries: check its disk, its network and the MTU of the path"),
+            Self::LeaderDiverged => f.write_str(
+                "it needs a copy of the state, but the leader has diverged and sends none: move the leadership to a node \
+                 that has not diverged. If all have, stop the cluster and `recover` from the node with the right data",
+            ),
             Self::Snapshot(chunks) => write!(f, "sending a snapshot: {chunks} chunks"),
             Self::Entries(lag) => write!(f, "sending {lag} entries"),
             Self::Promotion => f.write_str("waiting for the old and the new voters to commit its promotion"),

@@ -179,6 +179,15 @@ impl Watch {
         if replica.is_outgrown() && health.condition != Condition::Removed {
             health.condition = Condition::DiskFull;
         }
+        // A state on disk that has diverged is not copied (see `disk/saving.rs`), so the transfer would show
+        // no progress and no reason.
+        if replica.applier.external.is_some() && health.status.diverged.is_some() {
+            for member in &mut health.members {
+                if matches!(member.waits_for, Some(Obstacle::Snapshot(_))) {
+                    member.waits_for = Some(Obstacle::LeaderDiverged);
+                }
+            }
+        }
         health.room_bytes = replica.admitted_room().map(|(_, bytes)| bytes);
         let largest = raft.config().max_command_bytes as u64;
         health.full_disk = room.filter(|(_, bytes)| *bytes < largest).map(|(node, _)| node);

@@ -9,7 +9,7 @@ use quorate::replicated::{Message, Request};
 use super::fixture::Fixture;
 use super::host::{Event, Part};
 use super::internal::replicated::disk::Job;
-use super::internal::replicated::{Condition, Watch};
+use super::internal::replicated::{Condition, Obstacle, Watch};
 
 const TICK: Duration = Duration::from_millis(50);
 
@@ -158,6 +158,31 @@ fn a_leader_that_has_diverged_gives_up_its_copy() {
         assert!(!fixture.host(leader).stores_copy());
         assert_eq!(fixture.count(leader, &Job::ReadCopy) > 0, is_complete);
     }
+}
+
+#[test]
+fn a_leader_that_has_diverged_says_why_it_sends_no_copy() {
+    let (mut fixture, [leader, follower, lagging]) = Fixture::lagging(|_| {});
+    let obstacles = |fixture: &Fixture| {
+        let vitals = Watch::first_vitals(&fixture.host(leader).replica, fixture.cluster.now);
+        [follower, lagging].map(|node| vitals.members.iter().find(|it| it.node == node).unwrap().waits_for)
+    };
+    begin_copy(&mut fixture, leader, lagging);
+    assert!(matches!(obstacles(&fixture), [None, Some(Obstacle::Snapshot(_))]));
+
+    // All three digests differ, so no other leader would be better.
+    fixture.database(leader).digest_offset = 1;
+    fixture.write_many(leader, 1);
+    fixture.wait(2);
+    let dispute = fixture.cluster.delivered.iter().rev().find_map(|(_, _, message)| match *message {
+        Message::DisputeDigest { index, digest } => Some((index, digest)),
+        _ => None,
+    });
+    let (index, digest) = dispute.unwrap();
+    fixture.cluster.deliver_to(leader, lagging, Message::ReportDigest { index, digest: !digest });
+    fixture.event(leader, Event::Resume(Part::Copier));
+    fixture.wait(5);
+    assert_eq!(obstacles(&fixture), [None, Some(Obstacle::LeaderDiverged)]);
 }
 
 #[test]
