@@ -37,7 +37,8 @@ pub fn value(random: u64, bytes: usize) -> Vec<u8> {
     random.to_le_bytes().repeat(bytes / 8)
 }
 
-/// Runs the clients for the words "CLIENTS SECONDS". Returns "RATE P50 P99 ERRORS", with times in milliseconds.
+/// Runs the clients for the words "CLIENTS SECONDS". Returns "RATE P50 P99 WORST ERRORS", with times in
+/// milliseconds.
 ///
 /// The window ends with the last answer, so a stall counts in full.
 pub async fn window<F, R>(words: &[&str], request: F) -> String
@@ -60,7 +61,8 @@ where
     let rate = times.len() as f64 / start.elapsed().as_secs_f64();
     times.sort();
     let percentile = |percent| times.get(times.len() * percent / 100_usize).map_or(f64::NAN, milliseconds);
-    format!("{rate} {} {} {errors}", percentile(50), percentile(99))
+    let worst = times.last().map_or(f64::NAN, milliseconds);
+    format!("{rate} {} {} {worst} {errors}", percentile(50), percentile(99))
 }
 
 /// Returns the time of each success, and the number of errors.
