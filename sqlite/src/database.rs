@@ -12,6 +12,7 @@ use rusqlite::Connection;
 
 use crate::digest::Digest;
 use crate::guards::Guards;
+use crate::temporary::TempStore;
 use crate::wal::Wal;
 use crate::{Pool, Predecessor, Refusal, Sql};
 
@@ -19,13 +20,11 @@ const FILE: &str = "sqlite.db";
 const CACHED_STATEMENTS: usize = 256;
 
 /// Runs each time the database is opened. `auto_vacuum` comes first, because it has no effect once a table
-/// exists. Temporary data is kept in memory, because a node may have no writable directory for temporary
-/// files.
+/// exists.
 const SETUP: &str = "
     PRAGMA auto_vacuum = FULL;
     PRAGMA journal_mode = WAL;
     PRAGMA synchronous = NORMAL;
-    PRAGMA temp_store = MEMORY;
     PRAGMA foreign_keys = ON;
     CREATE TABLE IF NOT EXISTS quorate_state (id INTEGER PRIMARY KEY, stamp BLOB, digest INTEGER, syncs INTEGER);
     CREATE TABLE IF NOT EXISTS quorate_migration (number INTEGER PRIMARY KEY, text TEXT);
@@ -52,6 +51,8 @@ impl Database {
         let mut connection = Connection::open(&file)?;
         connection.set_prepared_statement_cache_capacity(CACHED_STATEMENTS);
         connection.execute_batch(SETUP)?;
+        let temp_store = TempStore::choose(directory);
+        temp_store.configure(&connection)?;
         let stamp = match predecessor {
             Some(predecessor) => adopt(&connection, predecessor)?,
             None => connection.query_row("SELECT stamp FROM quorate_state", [], |row| row.get(0))?,
@@ -68,7 +69,7 @@ impl Database {
             sample.note(table, rowid);
         }))?;
 
-        let pool = Pool::new(file.clone());
+        let pool = Pool::new(file.clone(), temp_store);
         let wal = Wal::take_over(&mut connection, file, pool.copies())?;
         Ok((Self { connection, guards, digest, wal, has_predecessor: predecessor.is_some() }, pool, stamp))
     }
@@ -90,16 +91,23 @@ impl Database {
     ) -> Fallible<Result<R, Refusal>> {
         self.run("SAVEPOINT command")?;
         self.digest.begin_command();
-        let mut sql = Sql::new(&self.connection, &self.guards, index, version);
+        let mut sql = Sql::new(&self.connection, &self.guards, index, version, self.has_predecessor);
         let response = command(&mut sql);
         // FTS5 writes its index only when the savepoint is released. That can fail like any statement of the
         // command, so it goes through `judged` too.
         let response = response.and_then(|value| sql.judged(|| self.run("RELEASE command")).map(|()| value));
-        let has_migrated = sql.has_migrated;
+        let Sql { has_migrated, has_dropped_virtual_table, .. } = sql;
         sql.finish()?;
         if response.is_err() {
             self.run("ROLLBACK TO command")?;
             self.run("RELEASE command")?;
+        }
+        if has_dropped_virtual_table {
+            // SQLite takes a table called `page_content` for an internal table of the FTS5 table `page`, and
+            // makes it read-only. It stays so after `page` is dropped, until the schema is reloaded, so a
+            // restart would change the outcome of writes. Reload it now. We cannot do that earlier, because a
+            // reload makes SQLite forget that rolling back the command must also undo its schema changes.
+            self.connection.execute_batch("PRAGMA writable_schema = RESET")?;
         }
         if has_migrated {
             // A migration has changed the schema, or changed it and been rolled back. Either way, cached

@@ -1,8 +1,10 @@
 //! The guards: rules that refuse SQL that could make the nodes' databases diverge, or that could stop every
 //! node.
 //!
-//! These rules decide whether a command in the log succeeds, so all nodes must apply the same ones. A release
-//! that changes a rule must keep using the old one until all members have been upgraded.
+//! These rules decide whether a command in the log succeeds, so all nodes must apply the same ones. Nodes are
+//! upgraded one by one, and the rules have no version. So a release must keep the outcome of every command,
+//! with two exceptions. It may decide a command that stops the nodes of the earlier release. And if those
+//! nodes disagree among themselves, it may pick one outcome, but must tell users how to upgrade safely.
 
 mod functions;
 mod text;
@@ -13,7 +15,8 @@ use rusqlite::Connection;
 use rusqlite::config::DbConfig::SQLITE_DBCONFIG_DEFENSIVE;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 
-pub(crate) use self::text::{check_text, check_trigger};
+pub(crate) use self::text::{check_text, check_trigger, tokens};
+use crate::foreign_keys::Effects;
 use crate::{Refusal, lock};
 
 /// The highest rowid that a command may use. Once a table contains `i64::MAX`, SQLite picks new rowids at
@@ -43,6 +46,8 @@ struct State {
     /// authorizer lets through.
     scope: Option<Scope>,
     violation: Option<Refusal>,
+    /// The effects of the migration that is running.
+    effects: Effects,
 }
 
 impl Guards {
@@ -66,6 +71,17 @@ impl Guards {
         lock(&self.0).violation = None;
         let result = work();
         (result, lock(&self.0).violation.take())
+    }
+
+    /// Whether the work that [`observe`](Self::observe) is running has violated a rule so far.
+    pub(crate) fn has_violation(&self) -> bool {
+        lock(&self.0).violation.is_some()
+    }
+
+    /// Calls `access` with the effects that the authorizer has recorded. It must not run any SQL, because the
+    /// authorizer takes the same lock.
+    pub(crate) fn with_effects<T>(&self, access: impl FnOnce(&mut Effects) -> T) -> T {
+        access(&mut lock(&self.0).effects)
     }
 
     pub(crate) fn check_rowid(&self, rowid: i64) {
@@ -94,6 +110,9 @@ impl Guards {
 
     fn authorize(&self, context: AuthContext<'_>) -> Authorization {
         let scope = lock(&self.0).scope;
+        if scope == Some(Scope::Migration) {
+            self.with_effects(|effects| effects.note(context.action));
+        }
         let Some(violation) = scope.and_then(|scope| violation_of(context, scope)) else {
             return Authorization::Allow;
         };

@@ -1,7 +1,7 @@
 //! SQLite, replicated with Raft. You write your commands, and one function that executes them at every node.
 //!
 //! This package owns the transactions, migrations, the write-ahead log (WAL), copies, a digest, and a pool of read-only
-//! connections. It is experimental, as is the state on disk below it.
+//! connections. It is experimental.
 //!
 //! ```
 //! use quorate_sqlite::{Refusal, Sql, SqlStateMachine, Sqlite, migrate};
@@ -64,7 +64,7 @@
 //! | refused | instead |
 //! |---|---|
 //! | `CURRENT_TIMESTAMP`, `random()`; dates with `'now'`, `'localtime'` or `'utc'` | put the value into the command |
-//! | `last_insert_rowid()`, `changes()`, `total_changes()` | `RETURNING`, or the result of [`Sql::execute`] |
+//! | `last_insert_rowid()`, `changes()`, `total_changes()` | `RETURNING`, or the result of [`Sql::execute`]. For a virtual table, choose the rowid yourself: `RETURNING` does not report it |
 //! | `BEGIN`, `COMMIT`, `ROLLBACK`, savepoints | each command is a transaction; return `Err` to undo it |
 //! | `OR ROLLBACK`, `ON CONFLICT ROLLBACK`, `RAISE(ROLLBACK)` | `ABORT` |
 //! | `INITIALLY DEFERRED` | write the parent row first |
@@ -85,10 +85,32 @@
 //! - The digest omits `WITHOUT ROWID` tables, virtual tables and the rows of migrations. It does not search files for damage.
 //! - A damaged FTS5 index can cause a refusal at one node. SQLite gives it the same error as an index that lacks a deleted row.
 //! - The column that has the name of its FTS5 table is only for `MATCH` and FTS5's functions. Its own value differs between nodes.
-//! - A panic or an endless statement stops every node. So can one statement that takes an `AUTOINCREMENT` id past `i64::MAX`.
-//! - A command needs memory for the pages that it overwrites, and for its sorts. It uses no temporary file.
-//!   Its time can grow with the square of its statements, so split one that has more than a few thousand.
+//! - A panic or an endless statement stops every node.
+//! - A node stops when SQLite reports a full disk, because it cannot tell whether the other nodes get the
+//!   same error. SQLite also reports that in two other cases, which therefore stop every node:
+//!   - An FTS5 index reaches 2,000 segments. That takes turning off its merges, so keep `automerge` on.
+//!   - One statement or migration raises an `AUTOINCREMENT` counter to `i64::MAX` without inserting that id,
+//!     and then needs a higher id. A row that `OR IGNORE` skips can do that, and so can an update of
+//!     `sqlite_sequence`.
+//! - Only the SQLite that `rusqlite` bundles is supported. Do not link the system's library instead.
+//! - The [`Pool`] has no bound, so limit your concurrent queries.
+//! - Writes pause during each checkpoint of the WAL, which copies up to 64 MiB and fsyncs them.
 //! - The WAL has up to 80 MiB. Writes then wait up to 3 s for older queries. A longer query, or a copy, lets the WAL grow further.
+//!
+//! # Temporary files
+//!
+//! A command saves the pages that it overwrites in a temporary file, and large sorts use such files too. So
+//! updating a whole table takes little memory, but free disk space of twice the table's size: once for that
+//! file, and once for the WAL. A node that runs out of space or file descriptors during a command stops.
+//!
+//! On Unix the files are in the node's `quorate.state`, so the root file system may be read-only. **SQLite
+//! has only one such directory per process.** The first node sets it, with the deprecated `PRAGMA
+//! temp_store_directory`. Your other SQLite connections and other nodes in the process then put their
+//! temporary files on that node's volume too. To choose the directory yourself, set the environment variable
+//! `SQLITE_TMPDIR`, or run that pragma before you start a node. On Windows the files are in the user's
+//! temporary directory.
+//!
+//! If a node cannot create a temporary file when it opens its database, it uses memory instead.
 
 // | file | concern |
 // |---|---|
@@ -96,15 +118,18 @@
 // | `database.rs` | opens the file; runs each batch as a transaction, and each command as a savepoint |
 // | `sql.rs` | runs the statements of one command, and classifies their errors |
 // | `migration.rs` | changes of the schema |
+// | `foreign_keys.rs` | which tables to check after a migration |
 // | `startup.rs` | a node submits its migrations |
 // | `refusal.rs` | the response to a command that is undone |
 // | `guards.rs` | the rules against divergence: of the text, of actions, and of functions |
 // | `digest.rs` | the running hash |
 // | `wal.rs` | when the WAL moves into the database |
 // | `pool.rs` | queries and copies |
+// | `temporary.rs` | where temporary data goes |
 
 mod database;
 mod digest;
+mod foreign_keys;
 mod guards;
 mod migration;
 mod pool;
@@ -112,6 +137,7 @@ mod refusal;
 mod sql;
 mod startup;
 mod state_machine;
+mod temporary;
 mod wal;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

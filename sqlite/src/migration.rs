@@ -1,11 +1,14 @@
 //! Schema migrations. A migration's SQL text is part of a command in the log, so every node makes the same
 //! change at the same entry.
 
+use std::mem::take;
+
 use rusqlite::config::DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY;
 use rusqlite::fallible_iterator::FallibleIterator;
 use rusqlite::{Batch, Connection, OptionalExtension};
 
-use crate::guards::{Scope, check_trigger};
+use crate::foreign_keys::{CleanTables, Effects, Shape};
+use crate::guards::{Guards, Scope, check_trigger};
 use crate::{Refusal, RefusalKind, Sql};
 
 impl Sql<'_> {
@@ -14,11 +17,28 @@ impl Sql<'_> {
     /// Take both arguments from the command, so that a node of an earlier release executes the same text.
     /// [`migrate`](crate::migrate) submits such commands.
     ///
-    /// Foreign keys are off meanwhile, and all are checked at the end. So you can create a table, fill it, drop the old one and rename
-    /// the new one, and the rows of other tables stay. For the same reason, a deletion does not cascade here.
+    /// Foreign keys are off meanwhile, and are checked at the end. So you can create a table, fill it, drop
+    /// the old one and rename the new one, and the rows of other tables stay. For the same reason, a deletion
+    /// does not cascade here.
     ///
     /// A dropped table loses its indices, its triggers and its `AUTOINCREMENT` counter in `sqlite_sequence`, so restore those. The renaming
     /// fails while a view or another table's trigger names the dropped table: drop those first, and create them again.
+    ///
+    /// # Cost of the check
+    /// Checking a table's foreign keys reads all of its rows. A table is skipped if the migration changes
+    /// neither it nor a table that it refers to. A new index, or a new column without a key, does not count
+    /// as a change.
+    ///
+    /// All tables are checked in the first migration, with a [`Predecessor`](crate::Predecessor), and after
+    /// any `ALTER TABLE` other than `ADD COLUMN`. They are also all checked if the schema has one of the
+    /// following, because we then cannot rule out that SQLite has let an ordinary command violate a foreign
+    /// key:
+    ///
+    /// - A key whose column has another type affinity than the parent column. An untyped column may refer to
+    ///   an `INTEGER PRIMARY KEY`, though.
+    /// - A key on a `REAL`, `ANY` or generated column, or a parent key with a collation.
+    /// - An `ON DELETE` action or a `BEFORE` trigger that can lead back to the table where it began. An
+    ///   example is a table that refers to itself with `ON DELETE CASCADE`.
     ///
     /// # Errors
     /// As [`execute`](Self::execute). Also if an earlier number is missing, or if this one has run with another text. Each error
@@ -28,7 +48,7 @@ impl Sql<'_> {
     }
 
     fn migrate_once(&mut self, number: u32, text: &str) -> Result<(), Refusal> {
-        let connection = self.connection;
+        let Self { connection, guards, .. } = *self;
         let misfit =
             |problem: &str| Refusal::of_kind(RefusalKind::Migration, format!("migration {number} {problem}"));
         if self.judged(|| has_run(connection, number, text))? {
@@ -42,18 +62,30 @@ impl Sql<'_> {
             return Err(misfit(&format!("is out of order: submit migration {next} first")));
         }
 
+        let clean = if number == 1 || self.has_predecessor {
+            CleanTables::default()
+        } else {
+            self.judged(|| CleanTables::read(connection, &tables(connection)?))?
+        };
+
         self.has_migrated = true;
-        self.guarded(Scope::Migration, text, || {
+        let executed = self.guarded(Scope::Migration, text, || {
             // Turn off foreign keys through the C API, because `PRAGMA foreign_keys` has no effect inside a
             // transaction.
             connection.set_db_config(SQLITE_DBCONFIG_ENABLE_FKEY, false)?;
-            let executed = execute_all(connection, text);
+            let executed = execute_all(connection, guards, text);
             connection.set_db_config(SQLITE_DBCONFIG_ENABLE_FKEY, true)?;
             executed
-        })?;
+        });
+        // Take the effects even after an error, or they would count for the next migration.
+        let effects = guards.with_effects(take);
+        executed?;
+        self.has_dropped_virtual_table |= effects.has_dropped_virtual_table;
         connection.flush_prepared_statement_cache();
         for table in self.judged(|| tables(connection))? {
-            self.check_foreign_keys(&table)?;
+            if !clean.is_still_clean(&table, &effects) {
+                self.check_foreign_keys(&table)?;
+            }
             self.judged(|| evaluate_defaults(connection, &table))?;
         }
         for trigger in self.judged(|| triggers(connection))? {
@@ -92,11 +124,22 @@ pub(crate) fn has_run(connection: &Connection, number: u32, text: &str) -> rusql
     Ok(stored.is_some_and(|stored| stored.lines().eq(text.lines())))
 }
 
-fn execute_all(connection: &Connection, text: &str) -> rusqlite::Result<()> {
+fn execute_all(connection: &Connection, guards: &Guards, text: &str) -> rusqlite::Result<()> {
     let mut statements = Batch::new(connection, text);
     while let Some(mut statement) = statements.next()? {
+        let altered = guards.with_effects(Effects::take_altered_table);
+        let before = altered.as_ref().map(|table| Shape::read(connection, table)).transpose()?;
         let mut rows = statement.query([])?;
         while rows.next()?.is_some() {}
+        if let Some((table, before)) = altered.zip(before) {
+            let after = Shape::read(connection, &table)?;
+            guards.with_effects(|effects| effects.note_alteration(&table, before, after));
+        }
+        // The migration will be refused, so stop here. After a rowid that is too high, a later statement
+        // could make SQLite report a full disk and roll back the transaction, which would stop every node.
+        if guards.has_violation() {
+            break;
+        }
     }
     Ok(())
 }

@@ -12,6 +12,7 @@ use rusqlite::{Connection, OpenFlags};
 
 use crate::guards::creates_temporary_object;
 use crate::lock;
+use crate::temporary::TempStore;
 
 const MAX_IDLE_CONNECTIONS: usize = 32;
 
@@ -19,6 +20,7 @@ const MAX_IDLE_CONNECTIONS: usize = 32;
 #[derive(Debug)]
 pub struct Pool {
     file: PathBuf,
+    temp_store: TempStore,
     idle: Mutex<Vec<Connection>>,
     /// Each running `copy_into` holds a clone of this, so its reference count tells the writer whether a copy
     /// is in progress.
@@ -27,6 +29,10 @@ pub struct Pool {
 
 impl Pool {
     /// Lends a connection, and opens one if none is idle. Up to 32 idle ones stay open.
+    ///
+    /// **Limit your concurrent queries**, for example with a semaphore, because the pool does not. Each
+    /// connection takes two file descriptors, and more for a large sort. If the process runs out of them,
+    /// queries fail, and the node stops when it next needs a file.
     ///
     /// Each statement sees the latest data. For several that must see the same data, call [`Connection::unchecked_transaction`].
     /// Temporary objects and `ATTACH` are not authorized, because the next borrower would find them.
@@ -39,8 +45,8 @@ impl Pool {
         Ok(PooledConnection { connection: Some(connection), pool: self })
     }
 
-    pub(crate) fn new(file: PathBuf) -> Self {
-        Self { file, idle: Mutex::default(), copy_token: Arc::default() }
+    pub(crate) fn new(file: PathBuf, temp_store: TempStore) -> Self {
+        Self { file, temp_store, idle: Mutex::default(), copy_token: Arc::default() }
     }
 
     pub(crate) fn copies(&self) -> Copies {
@@ -68,7 +74,7 @@ impl Pool {
     fn connect(&self) -> rusqlite::Result<Connection> {
         let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let mut connection = Connection::open_with_flags(&self.file, flags)?;
-        connection.execute_batch("PRAGMA temp_store = MEMORY")?;
+        self.temp_store.configure(&connection)?;
         connection.authorizer(Some(|context: AuthContext<'_>| match context.action {
             // If the file name of an `ATTACH` is a bound parameter, rusqlite reports the action as `Unknown`,
             // so match that too.

@@ -16,6 +16,9 @@ use crate::{Refusal, lock};
 pub(super) const PASS_THE_TIME: &str = "each node has its own clock, so put the time into the command";
 const PASS_THE_VALUE: &str = "each node would draw another value, so put one into the command";
 const USE_RETURNING: &str = "a restart resets it, so use RETURNING, or the result of `Sql::execute`";
+/// `RETURNING rowid` gives -1 for an FTS5 table, and `NULL` for an R-tree.
+const RETURN_THE_ID: &str =
+    "a restart resets it, so use RETURNING. For a virtual table, choose the rowid yourself and insert it";
 
 /// The functions that are always refused: each one's name, its number of arguments, and the advice to put in
 /// the error message.
@@ -26,7 +29,7 @@ const REFUSED: [(&str, i32, &str); 13] = [
     ("random", 0, PASS_THE_VALUE),
     ("randomblob", 1, PASS_THE_VALUE),
     ("changes", 0, USE_RETURNING),
-    ("last_insert_rowid", 0, USE_RETURNING),
+    ("last_insert_rowid", 0, RETURN_THE_ID),
     ("total_changes", 0, USE_RETURNING),
     ("fts5_source_id", 0, USE_THE_POOL),
     ("sqlite_compileoption_get", 1, USE_THE_POOL),

@@ -89,7 +89,7 @@ fn remedy_for(earlier: [&str; 2], token: &str, scope: Scope) -> Option<&'static 
 }
 
 /// Splits SQL into words, quoted strings and single punctuation characters, skipping whitespace and comments.
-fn tokens(mut rest: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn tokens(mut rest: &str) -> impl Iterator<Item = &str> {
     const BYTE_ORDER_MARK: char = '\u{feff}';
     let all = from_fn(move || {
         rest = rest

@@ -49,6 +49,7 @@ fn dangerous_statements_are_refused_with_their_remedy() {
         ("INSERT INTO t VALUES (RANDOM())", "into the command"),
         ("INSERT INTO t VALUES (CURRENT_TIMESTAMP)", "into the command"),
         ("INSERT INTO t VALUES (last_insert_rowid())", "RETURNING"),
+        ("SELECT last_insert_rowid()", "For a virtual table"),
         ("UPDATE t SET v = date(v)", "into the command"),
         ("SELECT unixepoch()", "into the command"),
         ("SELECT unixepoch('subsec')", "into the command"),
@@ -174,4 +175,27 @@ fn a_parameter_may_have_the_name_of_a_clock() {
     let mut fixture = Fixture::new("CREATE TABLE t AS SELECT 1 AS [current_date]");
     let sum = Command::Bound("SELECT t.current_date + :current_time FROM t".into(), 2);
     assert_eq!(fixture.apply(sum).as_deref(), Ok("3"));
+}
+
+const COUNTED: &str =
+    "CREATE TABLE u (id INTEGER PRIMARY KEY AUTOINCREMENT, v UNIQUE); INSERT INTO u VALUES (1, 0)";
+
+#[test]
+fn an_id_past_the_maximum_is_refused() {
+    let mut fixture = Fixture::new(&format!("{SCHEMA}; {COUNTED}"));
+    expect_refusal(
+        &mut fixture,
+        &query("INSERT INTO u VALUES (9223372036854775807, 1), (NULL, 2)"),
+        "at most",
+    );
+    let migration = "INSERT INTO u VALUES (9223372036854775807, 1); INSERT INTO u (v) VALUES (2)";
+    expect_refusal(&mut fixture, &Command::Migrate(2, migration.into()), "at most");
+}
+
+#[test]
+fn any_other_full_disk_stops_the_node() {
+    // The guard does not see the skipped row, so nothing tells this error from a disk that is really full.
+    let statement = query("INSERT OR IGNORE INTO u VALUES (9223372036854775807, 0), (NULL, 2)");
+    let error = apply(&mut Fixture::new(COUNTED).state, &[statement]).unwrap_err();
+    assert!(error.to_string().contains("disk is full"), "{error}");
 }

@@ -1,7 +1,9 @@
 //! The package, mostly without a node. `examples/sqlite` runs it on real processes.
 
 mod commands;
+mod export;
 mod fixture;
+mod foreign_keys;
 mod guards;
 mod kills;
 mod migrations;

@@ -3,7 +3,7 @@
 use quorate::testing::check_disk_state;
 use quorate_sqlite::RefusalKind;
 
-use crate::fixture::{COUNTER, Command, Fixture, State, dump, query};
+use crate::fixture::{COUNTER, Command, Fixture, State, apply, dump, query};
 
 pub(crate) const SCHEMA: &str = "
     CREATE TABLE author (id INTEGER PRIMARY KEY, name);
@@ -60,4 +60,36 @@ fn kills_and_copies_during_migrations_lose_nothing() {
         query("INSERT INTO book VALUES (-1)"),
     ];
     check_disk_state::<State>((), &commands, dump);
+}
+
+/// SQLite takes `page_content` for an internal table of `page`, and makes it read-only.
+const SEARCH: &str = "
+    CREATE TABLE page_content (body);
+    CREATE VIRTUAL TABLE page USING fts5 (body, content = page_content);
+    CREATE VIRTUAL TABLE notes USING fts5 (body)";
+const INSERT_PAGE: &str = "INSERT INTO page_content VALUES ('a')";
+
+#[test]
+fn a_restart_changes_nothing_after_an_fts5_table_is_dropped() {
+    let note = query("INSERT INTO notes VALUES ('a')");
+    let commands = [note.clone(), Command::Migrate(2, "DROP TABLE page".into()), query(INSERT_PAGE), note];
+    let mut steady = Fixture::new(SEARCH);
+    assert!(apply(&mut steady.state, &commands).unwrap().iter().all(Result::is_ok));
+    let mut restarted = Fixture::new(SEARCH);
+    for command in commands {
+        restarted.apply(command).unwrap();
+        restarted = restarted.restarted();
+    }
+    assert_eq!(dump(&steady.pool).unwrap(), dump(&restarted.pool).unwrap());
+    assert_eq!(steady.digest(), restarted.digest());
+}
+
+#[test]
+fn the_command_that_drops_an_fts5_table_still_finds_its_content_read_only() {
+    let mut fixture = Fixture::new(SEARCH);
+    let refusal = fixture.migrate(2, &format!("DROP TABLE page; {INSERT_PAGE}")).unwrap_err();
+    assert!(refusal.to_string().contains("may not be modified"), "{refusal}");
+    fixture.apply(Command::Regret(Command::Migrate(2, "DROP TABLE page".into()).into())).unwrap_err();
+    assert_eq!(fixture.run("SELECT count(*) FROM page").as_deref(), Ok("0"));
+    assert!(fixture.run(INSERT_PAGE).is_err());
 }

@@ -120,7 +120,7 @@ fn text(random: &mut Random, patterns: &[&str]) -> String {
     pattern.chars().map(|sign| if sign == '#' { random.pick(b"0123456789").into() } else { sign }).collect()
 }
 
-fn seeds() -> Range<u64> {
+pub(crate) fn seeds() -> Range<u64> {
     let range = env::var("QUORATE_SEEDS").unwrap_or_else(|_| "0".into());
     let number =
         |text: &str| text.parse::<u64>().expect("QUORATE_SEEDS is a number, or a range such as 0..100");

@@ -1,10 +1,11 @@
-//! The code in `docs/guides/disk.md` is that of this package, or of the doctest of `quorate-sqlite`.
+//! The code in `docs/guides/disk.md` is that of this package, or of the tests of `quorate-sqlite`.
 
 #[test]
 fn the_guide_shows_code_that_is_tested() {
     let guide = include_str!("../../../../docs/guides/disk.md");
     let sources = [
         include_str!("../../../../sqlite/src/lib.rs"),
+        include_str!("../../../../sqlite/tests/package/export.rs"),
         include_str!("../../src/clients.rs"),
         include_str!("../../src/main.rs"),
         include_str!("check.rs"),
