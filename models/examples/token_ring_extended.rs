@@ -20,7 +20,7 @@ use quorate_check::cli::{self, Registry};
 use quorate_check::liveness::LeadsTo;
 use quorate_check::node::ImageOf;
 use quorate_check::simulate::{Rng, Simulated};
-use quorate_check::spec::{Environment, Extensions, Liveness, Property, Rendering, Spec};
+use quorate_check::spec::{Environment, Extensions, Property, Rendering, Spec};
 use quorate_check::world::{Action, ActionOf, Limits, World};
 use serde::{Deserialize, Serialize};
 
@@ -106,8 +106,14 @@ impl Spec for Ring {
         ]
     }
 
+    fn liveness_properties(&self) -> Vec<LeadsTo<Self>> {
+        let from = |world: &World<Self>| world.machines().any(|station| station.passed > 0);
+        let tail = |action: &ActionOf<Self>| !matches!(action, Action::Crash(..));
+        vec![LeadsTo { name: COMES_ROUND, from, to: came_round, allowed_forever: tail }]
+    }
+
     fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, rendering: self, liveness: self, ..Extensions::default() }
+        Extensions { environment: self, rendering: self, ..Extensions::default() }
     }
 }
 
@@ -124,14 +130,6 @@ impl Environment<Self> for Ring {
 impl Rendering<Self> for Ring {
     fn summary(&self, station: &Station) -> String {
         station.works.map_or("idle".to_owned(), |round| format!("works, round {round}"))
-    }
-}
-
-impl Liveness<Self> for Ring {
-    fn leads_to(&self) -> Vec<LeadsTo<Self>> {
-        let from = |world: &World<Self>| world.machines().any(|station| station.passed > 0);
-        let tail = |action: &ActionOf<Self>| !matches!(action, Action::Crash(..));
-        vec![LeadsTo { name: COMES_ROUND, from, to: came_round, allowed_forever: tail }]
     }
 }
 

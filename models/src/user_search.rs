@@ -13,7 +13,7 @@ impl UserSearch {
     /// A world that is too large fails its test, instead of running until the memory is full.
     pub(crate) const DEFAULT: Self = Self { uses_stateright: false, max_states: 2_000_000 };
 
-    /// Explores a safety world, and prints its size. Panics unless it holds, but the `sometimes` properties named in `goals` need not
+    /// Explores a safety world, and prints the summary of its scope. Panics unless it holds, but the `sometimes` properties named in `goals` need not
     /// be reached. Returns those that were, and the properties whose premise was met.
     #[track_caller]
     pub(crate) fn assert_holds_apart_from(self, world: &dyn Check, goals: &[&str]) -> Vec<&'static str> {
@@ -26,7 +26,6 @@ impl UserSearch {
         let mut reached: Vec<_> = optional.filter(|it| it.holds).map(|it| it.name).collect();
         reached.extend(report.properties.iter().filter(|it| it.premise_met == Some(true)).map(|it| it.name));
         world.assert_report_holds(&report, &options);
-        println!("`{}` holds in {} states ({})", report.name, report.unique, report.explorer);
         reached
     }
 }

@@ -1,9 +1,14 @@
 //! No entry point of the kit passes a false claim in silence.
 
 mod courier;
+mod fuzzed_choices;
 mod hazards;
 mod matrix;
+mod messages;
 mod mistakes;
+mod sketch;
+mod summary;
+mod symmetry;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

@@ -13,8 +13,7 @@ use crate::gaps::{judged_alone, remedy};
 use crate::panics::take_property_panic;
 use crate::replay::Replayer;
 use crate::report::{Report, Verdict, Violation};
-use crate::reservation;
-use crate::skipped;
+use crate::scope_summary::ScopeSummary;
 use crate::spec::Waiver;
 
 const NO_STEP: &str = "VACUOUS: no step leads out of the initial state. Offer a request or set a timer, and raise the limits that are 0";
@@ -25,20 +24,15 @@ const LINE_CHARACTERS_MAX: usize = 20_000;
 const END_CHARACTERS: usize = 1000;
 
 impl Report {
-    /// Fails a test unless the report [holds](Self::holds).
+    /// Fails a test unless the report [holds](Self::holds). Otherwise prints the summary of its scope, unless the call that
+    /// returned the report has done so.
     ///
     /// # Panics
     /// With the verdict. For a violation, also with its trace in words and the state at its end.
     #[track_caller]
     pub fn assert_holds(&self) {
         assert_holds(self, None);
-        // Warn about what this kind of search does not check. The report has no access to the spec, so we
-        // cannot name the skipped properties, or tell whether there are any.
-        match self.explorer {
-            "dfs" | "stateright" => eprintln!("NOT JUDGED in a safety world: any `LeadsTo`"),
-            "lasso" => eprintln!("NOT JUDGED in a liveness world: any `sometimes`"),
-            _ => {}
-        }
+        self.print_summary();
     }
 }
 
@@ -51,33 +45,25 @@ impl dyn Check + '_ {
     pub fn assert_holds(&self, options: &RunOptions) -> Report {
         let report = Progress::printed(|progress| self.run(Level::Quick, options, progress));
         let report = judged_alone(report, self.waives(Waiver::UnmetPremises));
-        self.assert_verdict(&report, options);
-        self.reservations(&report).for_each(|line| reservation::announce(&line));
+        self.assert_report_holds(&report, options);
         report
     }
 
     /// Fails a test unless `report` holds. It must come from a run of this check at its quick bounds, with `options`.
     ///
-    /// It prints the claims that the check skips. A test shows that with `--nocapture`.
+    /// If the report holds, it prints the summary of its scope.
     ///
     /// # Panics
     /// As [`Report::assert_holds`]. The message also names the world, and the drawing of a violation.
     #[track_caller]
     pub fn assert_report_holds(&self, report: &Report, options: &RunOptions) {
-        self.assert_verdict(report, options);
-        self.reservations(report).for_each(|line| eprintln!("{line}"));
-    }
-
-    #[track_caller]
-    fn assert_verdict(&self, report: &Report, options: &RunOptions) {
         let rules = self.replayer(Level::Quick, &options.limits);
         if let Some(failure) = failure(report, rules.as_deref()) {
             panic!("in the world `{}` ({}):\n{failure}", self.name(), self.varies());
         }
-    }
-
-    fn reservations(&self, report: &Report) -> impl Iterator<Item = String> {
-        self.skipped_claims(Level::Quick).into_iter().map(skipped::text).chain(report.reservation())
+        let mut summary = ScopeSummary::of_reports([report]);
+        summary.skip(self.skipped_claims(Level::Quick));
+        summary.print(&format!("the world `{}` {}", self.name(), report.headline()));
     }
 }
 
@@ -86,9 +72,6 @@ impl dyn Check + '_ {
 pub(crate) fn assert_holds(report: &Report, rules: Option<&dyn Replayer>) {
     if let Some(failure) = failure(report, rules) {
         panic!("{failure}");
-    }
-    if let Some(line) = report.reservation() {
-        reservation::announce(&line);
     }
 }
 
@@ -106,7 +89,7 @@ fn failure(report: &Report, rules: Option<&dyn Replayer>) -> Option<String> {
         Verdict::Vacuous if !report.properties.is_empty() => NO_STEP.to_owned(),
         verdict => verdict.text(),
     };
-    let verdict = report.with_reservation(verdict);
+    let verdict = [vec![verdict], report.caveats()].concat().join("\n");
     let remedy = remedy(Verdict::of(report));
     let verdict = verdict + &remedy.map(|remedy| format!("\n{remedy}")).unwrap_or_default();
     let Some(violation) = &report.violation else { return Some(verdict) };

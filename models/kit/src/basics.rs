@@ -42,6 +42,51 @@ pub enum Kind {
     Eventually,
 }
 
+impl Kind {
+    /// The kind in one word.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Always => "always",
+            Self::Sometimes => "sometimes",
+            Self::Eventually => "eventually",
+        }
+    }
+}
+
+/// What the scope summary (see `scope_summary.rs`) needs to know about a search, beyond the public fields of its
+/// `Report`.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Remarks {
+    /// The claims of the spec that this kind of search does not check.
+    pub(crate) skipped: Vec<(&'static str, Kind)>,
+    /// Lines about what else has limited the search.
+    pub(crate) notes: Vec<String>,
+    /// Whether equal messages in flight have merged.
+    pub(crate) has_merged: bool,
+    pub(crate) is_up_to_symmetry: bool,
+    /// Whether the call that returned the report has printed its summary, so that an assertion need not.
+    pub(crate) is_printed: bool,
+}
+
+impl Remarks {
+    pub(crate) const NONE: Self = Self {
+        skipped: Vec::new(),
+        notes: Vec::new(),
+        has_merged: false,
+        is_up_to_symmetry: false,
+        is_printed: false,
+    };
+}
+
+/// Remarks travel inside a `Coverage`. Users compare those by their public fields, so all remarks are equal.
+impl PartialEq for Remarks {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Remarks {}
+
 /// State-space reductions, which lose no violations. All are on by default. They can be switched off to measure
 /// what each one saves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

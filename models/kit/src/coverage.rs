@@ -14,6 +14,7 @@ use foldhash::fast::FixedState;
 use serde::Serialize;
 use smallvec::SmallVec;
 
+use crate::basics::Remarks;
 use crate::spec::{Event, Spec};
 use quorate::ledger::{Output, OutputOf};
 
@@ -148,6 +149,7 @@ pub struct Coverage {
     pub outcomes: BTreeMap<&'static str, u64>,
     /// In how many simulated runs each pair of features was in use at the same moment; 0 for a pair that never met.
     pub feature_pairs: BTreeMap<(&'static str, &'static str), u64>,
+    pub(crate) remarks: Remarks,
 }
 
 impl Coverage {
@@ -159,6 +161,7 @@ impl Coverage {
             phase_transitions: BTreeMap::new(),
             outcomes: BTreeMap::new(),
             feature_pairs: BTreeMap::new(),
+            remarks: Remarks::NONE,
         }
     }
 

@@ -48,8 +48,8 @@ pub trait Check: Send + Sync {
     }
 
     /// The properties of the spec that [`run`](Self::run) does not check: each `LeadsTo` in a safety world,
-    /// and each `sometimes` in a liveness world. `assert_holds` warns about them, and so does the command
-    /// line unless another world has checked them.
+    /// and each `sometimes` in a liveness world. The summary of a passing check names them, on the command
+    /// line only if no other world has checked them.
     fn skipped_claims(&self, level: Level) -> Vec<(&'static str, Kind)> {
         let _ = level;
         Vec::new()

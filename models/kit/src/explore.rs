@@ -42,10 +42,12 @@
 // | `counts.rs`, `reached.rs` | counters, and which `sometimes` properties were reached |
 // | `shortest.rs` | replaces the first trace found by a shortest one, by stateright's breadth-first search |
 // | `purity.rs` | repeats the first steps breadth first, and compares their results |
+// | `guard.rs` | verifies a claim of symmetry |
 // | `model.rs`, `engine.rs` | a world as a stateright model, and runs of stateright |
 
 mod counts;
 mod engine;
+mod guard;
 mod model;
 mod purity;
 mod reached;
@@ -67,13 +69,12 @@ use crate::gaps::{add_gaps, judged_alone};
 use crate::numbering;
 use crate::replay::{Header, Replayer, WorldRef};
 use crate::report::{PropertyReport, Report, failed};
-use crate::reservation;
-use crate::skipped;
 use crate::spec::{Spec, Waiver};
 use crate::usage::Usage;
 use crate::world::{Limits, Rules, bounds};
 
 use counts::Count;
+use guard::SymmetryGuard;
 pub use model::StaterightModel;
 use purity::{Repeated, repeat_first_steps};
 use search::Search;
@@ -123,6 +124,8 @@ pub struct WorldCheck<S: Spec> {
     varies: &'static str,
     min_level: Level,
     explorer: Explorer,
+    /// Whether a passing run also looks for the mistake that `numbering.rs` describes.
+    probes_numbering: bool,
     setup: Arc<Setup<S>>,
 }
 
@@ -142,6 +145,7 @@ impl<S: Spec> WorldCheck<S> {
             varies,
             min_level: Level::Quick,
             explorer: Explorer::Builtin,
+            probes_numbering: false,
             setup: Arc::new(setup),
         }
     }
@@ -150,6 +154,10 @@ impl<S: Spec> WorldCheck<S> {
     #[must_use]
     pub fn from_level(self, min_level: Level) -> Self {
         Self { min_level, ..self }
+    }
+
+    pub(crate) fn probing_numbering(self) -> Self {
+        Self { probes_numbering: true, ..self }
     }
 
     /// The rules at a level.
@@ -184,17 +192,20 @@ impl<S: Spec> Check for WorldCheck<S> {
 
     fn run(&self, level: Level, options: &RunOptions, progress: &Progress) -> Report {
         let (spec, limits) = (self.setup)(level);
-        let rules =
-            Rules::new(spec, limits.overridden_by(&options.limits)).with_reductions(options.reductions);
+        let limits = limits.overridden_by(&options.limits);
+        let rules = Rules::new(spec.clone(), limits).with_reductions(options.reductions);
         let world = WorldRef::check(self.name, level, options.limits);
         let header =
             Header { explorer: Some(self.explorer.name().to_owned()), ..Header::new(self.protocol, world) };
-        let report = run_search(Arc::new(rules), self.explorer, &header, options, progress);
+        let mut report = run_search(Arc::new(rules), self.explorer, &header, options, progress);
+        if self.probes_numbering && report.holds() {
+            report.coverage.remarks.notes.extend(numbering::note(&spec, limits));
+        }
         Report { protocol: self.protocol, name: self.name, ..report }
     }
 
     fn skipped_claims(&self, level: Level) -> Vec<(&'static str, Kind)> {
-        skipped::claims(&self.rules(level), skipped::BY_SEARCH)
+        self.rules(level).erased().claims_of_kind(Kind::Eventually)
     }
 
     fn waives(&self, waiver: Waiver) -> bool {
@@ -206,7 +217,7 @@ impl<S: Spec> Check for WorldCheck<S> {
     }
 
     fn serve_explorer(&self, level: Level, port: u16) {
-        serve(StaterightModel::new(self.rules(level).with_early_losses()), port);
+        serve(StaterightModel::new(self.rules(level).with_early_losses().without_symmetry()), port);
     }
 
     fn replayer(&self, level: Level, limits: &Limits) -> Option<Box<dyn Replayer>> {
@@ -216,18 +227,23 @@ impl<S: Spec> Check for WorldCheck<S> {
 }
 
 /// Serves stateright's web explorer on a loopback port until the process exits. Callers pass rules
-/// `with_early_losses`, so that the user can drop any message at any time.
+/// `with_early_losses`, so that the user can drop any message at any time, and `without_symmetry`, so that nodes
+/// keep their names.
 pub(crate) fn serve(explored: StaterightModel, port: u16) {
     let _ = explored.with_named_properties().checker().serve(("127.0.0.1", port));
 }
 
 /// Explores everything within the rules, depth first. The names in the report and in the header of its trace
-/// are empty.
+/// are empty. If the report holds, this function prints the summary of its scope.
 pub fn run<S: Spec>(rules: Rules<S>, options: &RunOptions, progress: &Progress) -> Report {
+    run_quietly(Arc::new(rules), options, progress).summarised()
+}
+
+/// As [`run`], without the summary.
+pub(crate) fn run_quietly(rules: Arc<dyn AnyRules>, options: &RunOptions, progress: &Progress) -> Report {
     let header = Header::new("", WorldRef::check("", Level::default(), options.limits));
-    skipped::mention(&rules, skipped::BY_SEARCH);
     let waives_premises = rules.waives(Waiver::UnmetPremises);
-    judged_alone(run_search(Arc::new(rules), Explorer::Builtin, &header, options, progress), waives_premises)
+    judged_alone(run_search(rules, Explorer::Builtin, &header, options, progress), waives_premises)
 }
 
 /// Explores every state of `spec` within `limits`, and fails a test unless all of [`Spec::properties`] hold.
@@ -238,7 +254,8 @@ pub fn run<S: Spec>(rules: Rules<S>, options: &RunOptions, progress: &Progress) 
 /// The search has no limit of states, but fails [near the end of memory](RunOptions::max_memory_bytes).
 /// A long one [prints its progress](Progress::printed).
 ///
-/// It prints each `LeadsTo` of the spec as not judged. [`assert_all_hold`](crate::assert_all_hold) judges those too.
+/// If all hold, it prints a summary: the properties, the number of states, and each bound that withheld an action. The summary
+/// names each `LeadsTo` of the spec as not judged. [`assert_all_hold`](crate::assert_all_hold) judges those too.
 ///
 /// # Panics
 /// If a property is violated, a `sometimes` property is never reached, a premise is never met, a step is not deterministic, or nothing
@@ -246,8 +263,7 @@ pub fn run<S: Spec>(rules: Rules<S>, options: &RunOptions, progress: &Progress) 
 /// message has a shortest trace in words, the machines at its end, and the path of a drawing in the temporary directory.
 #[track_caller]
 pub fn assert_holds<S: Spec>(spec: S, limits: Limits) {
-    assert_search(spec.clone(), limits, Explorer::Builtin, skipped::BY_SEARCH);
-    numbering::announce(&spec, limits);
+    assert_safety(spec, limits, Explorer::Builtin);
 }
 
 /// As [`assert_holds`], with [`stateright`] as the engine.
@@ -256,28 +272,32 @@ pub fn assert_holds<S: Spec>(spec: S, limits: Limits) {
 /// As [`assert_holds`].
 #[track_caller]
 pub fn assert_holds_with_stateright<S: Spec>(spec: S, limits: Limits) {
-    assert_search(spec.clone(), limits, Explorer::Stateright, skipped::BY_SEARCH);
-    numbering::announce(&spec, limits);
+    assert_safety(spec, limits, Explorer::Stateright);
 }
 
-/// Runs a search and panics unless it succeeds. `unjudged` lists the kinds of properties that neither this
-/// search nor the caller checks. We print a warning for each such property of the spec.
 #[track_caller]
-pub(crate) fn assert_search<S: Spec>(spec: S, limits: Limits, explorer: Explorer, unjudged: &[Kind]) {
+fn assert_safety<S: Spec>(spec: S, limits: Limits, explorer: Explorer) {
+    let mut report = assert_search(spec.clone(), limits, explorer);
+    report.coverage.remarks.notes.extend(numbering::note(&spec, limits));
+    report.print_summary();
+}
+
+/// Runs a search and panics unless it succeeds. The caller prints the summary of the report.
+#[track_caller]
+pub(crate) fn assert_search<S: Spec>(spec: S, limits: Limits, explorer: Explorer) -> Report {
     let header = Header::new("", WorldRef::check("", Level::default(), Limits::default()));
     let rules = Arc::new(Rules::new(spec, limits));
-    for claim in skipped::claims(&*rules, unjudged) {
-        reservation::announce(&skipped::text(claim));
-    }
     let report = Progress::printed(|progress| {
-        repeat_and_search(rules.clone(), explorer, &header, &RunOptions::default(), progress)
+        let run =
+            Run { explorer, repeats_steps: true, header: &header, options: RunOptions::default(), progress };
+        run.guarded(rules.clone())
     });
     let report = judged_alone(report, rules.waives(Waiver::UnmetPremises));
     crate::assertion::assert_holds(&report, Some(&*rules));
+    report
 }
 
-/// Checks that steps are deterministic by running the first ones repeatedly (see `purity.rs`), unless the
-/// spec waives that, and then runs the full search. `header` is used for the trace of a violation.
+/// Runs the full search, after the test for determinism unless the spec waives that.
 fn run_search(
     rules: Arc<dyn AnyRules>,
     explorer: Explorer,
@@ -285,31 +305,65 @@ fn run_search(
     options: &RunOptions,
     progress: &Progress,
 ) -> Report {
-    if rules.waives(Waiver::Repetition) {
-        search_report(rules, explorer, header, options, progress)
-    } else {
-        repeat_and_search(rules, explorer, header, options, progress)
-    }
+    let repeats_steps = !rules.waives(Waiver::Repetition);
+    Run { explorer, repeats_steps, header, options: *options, progress }.guarded(rules)
 }
 
-fn repeat_and_search(
-    rules: Arc<dyn AnyRules>,
+/// How to search a world.
+struct Run<'a> {
     explorer: Explorer,
-    header: &Header,
-    options: &RunOptions,
-    progress: &Progress,
-) -> Report {
-    let start = (Instant::now(), Usage::now());
-    match repeat_first_steps(&*rules, header, options, progress) {
-        Repeated::Pure => search_report(rules, explorer, header, options, progress),
-        // A step is nondeterministic. The search relies on caching and replaying steps, so its result would
-        // be meaningless.
-        Repeated::Impure(violation) => {
-            Report::of_violation(violation, explorer.name(), rules.bounds(), start.0.elapsed())
+    /// Whether to check first that steps are deterministic, by running the first ones repeatedly (see `purity.rs`).
+    repeats_steps: bool,
+    /// The header for the trace of a violation.
+    header: &'a Header,
+    options: RunOptions,
+    progress: &'a Progress,
+}
+
+impl Run<'_> {
+    /// Searches under `rules`. If their claim of symmetry turns out to be false, searches again without it.
+    fn guarded(mut self, rules: Arc<dyn AnyRules>) -> Report {
+        let Some(guard) = SymmetryGuard::of(&*rules).map(Arc::new) else { return self.search(rules, None) };
+        let reduced = self.search(Arc::clone(&rules), Some(&guard));
+        if let Some(violation) = &reduced.violation {
+            guard.confirm(violation);
         }
-        Repeated::Ended(replica, explored) => {
-            report_of(replica.into(), explorer, *explored, start, header, options, progress)
+        let Some(objection) = guard.objection() else { return reduced };
+        drop(guard);
+        let spent = Duration::from_secs_f64(reduced.seconds);
+        self.options.timeout = self.options.timeout.map(|timeout| timeout.saturating_sub(spent));
+        let whole: Arc<dyn AnyRules> = rules.without_symmetry().into();
+        let mut report = self.search(Arc::clone(&whole), None);
+        if let Some(violation) = &mut report.violation {
+            guard::adapt_origin(violation, &*rules, &*whole);
         }
+        report.coverage.remarks.notes.push(objection);
+        report.seconds += reduced.seconds;
+        report.cpu_seconds += reduced.cpu_seconds;
+        report
+    }
+
+    /// Explores everything within the rules, depth first. Stops early if `guard` finds a difference.
+    fn search(&self, rules: Arc<dyn AnyRules>, guard: Option<&Arc<SymmetryGuard>>) -> Report {
+        let Self { explorer, header, ref options, progress, .. } = *self;
+        let start = (Instant::now(), Usage::now());
+        match self.repeats_steps.then(|| repeat_first_steps(&*rules, header, options, progress)) {
+            None | Some(Repeated::Pure) => {}
+            // A step is nondeterministic. The search relies on caching and replaying steps, so its result would
+            // be meaningless.
+            Some(Repeated::Impure(violation)) => {
+                return Report::of_violation(violation, explorer.name(), rules.bounds(), start.0.elapsed());
+            }
+            Some(Repeated::Ended(replica, explored)) => {
+                return report_of(replica.into(), explorer, *explored, start, header, options, progress);
+            }
+        }
+        let start = (Instant::now(), Usage::now());
+        let explored = match explorer {
+            Explorer::Builtin => explore(&*rules, guard.map(|guard| &**guard), options, progress),
+            Explorer::Stateright => engine::explore(rules.clone(), guard.cloned(), options, progress),
+        };
+        report_of(rules, explorer, explored, start, header, options, progress)
     }
 }
 
@@ -331,22 +385,6 @@ pub(crate) fn impurity_unless_waived(
         return None;
     };
     Some(Report::of_violation(violation, explorer, rules.bounds(), began.elapsed()))
-}
-
-/// Explores everything within the rules, depth first.
-fn search_report(
-    rules: Arc<dyn AnyRules>,
-    explorer: Explorer,
-    header: &Header,
-    options: &RunOptions,
-    progress: &Progress,
-) -> Report {
-    let start = (Instant::now(), Usage::now());
-    let explored = match explorer {
-        Explorer::Builtin => explore(&*rules, options, progress),
-        Explorer::Stateright => engine::explore(rules.clone(), options, progress),
-    };
-    report_of(rules, explorer, explored, start, header, options, progress)
 }
 
 /// Turns the result of a search into a `Report`, and shortens the trace of its violation, if any. `began` and
@@ -387,13 +425,19 @@ fn report_of(
         violation,
         expected_violation: None,
     };
+    report.coverage.remarks = rules.remarks(Kind::Eventually);
     add_gaps(&*rules, &mut report);
     report
 }
 
 /// Explores everything within the rules by the built-in search.
-fn explore(rules: &dyn AnyRules, options: &RunOptions, progress: &Progress) -> Explored {
-    let (began, search) = (Instant::now(), Search::new(rules));
+fn explore(
+    rules: &dyn AnyRules,
+    guard: Option<&SymmetryGuard>,
+    options: &RunOptions,
+    progress: &Progress,
+) -> Explored {
+    let (began, search) = (Instant::now(), Search::new(rules, guard));
     let panicked = run_workers(options.threads, &|| search.work(), &|| {
         search.report_progress(progress);
         if options.is_exceeded(began, progress.unique.load(Ordering::Relaxed)) || progress.is_stopped() {

@@ -110,7 +110,7 @@ pub(crate) fn remedy(verdict: Verdict) -> Option<&'static str> {
              For a `HashSet` or a `HashMap`, use a `BTreeSet` or a `BTreeMap`"
         }
         KINDS_ARE_CHECKED => "no search checks a `Property` of `Kind::Eventually`: write it as a `LeadsTo`",
-        HAS_CLAIMS => "implement `Liveness::leads_to`, and name the trait in `Spec::extensions`",
+        HAS_CLAIMS => "return a `LeadsTo` from `Spec::liveness_properties`",
         CHOICES_DECLARED => {
             "if your machine wraps Raft, Raft has drawn an id: step it through `quorate::machine::InnerContext`, and begin with \
              `Member::registered_records` on each disk. With a `Context` of your own, return `Waiver::Admission` from `Spec::waivers`. \

@@ -6,7 +6,8 @@
 //! search, deterministic simulation with fault injection, random walks in property tests, and fuzzing. A
 //! failing run is a trace, which can be replayed, minimised, drawn and kept as a regression test.
 //!
-//! Begin with [`assert_all_hold`] in a small world, and [`assert_walks_hold`] in a large one.
+//! Begin with [`assert_all_hold`] in a small world, and [`assert_walks_hold`] in a large one. A check that passes
+//! prints a summary of its scope: the claims that it checked or skipped, and the bounds that withheld actions.
 //!
 //! | module | content |
 //! |---|---|
@@ -66,6 +67,7 @@ pub mod liveness;
 pub mod network;
 pub mod node;
 mod numbering;
+mod numbers;
 mod panics;
 mod per_thread;
 pub mod planted;
@@ -73,9 +75,8 @@ pub mod prelude;
 mod registry;
 mod replay;
 mod report;
-mod reservation;
+mod scope_summary;
 pub mod simulate;
-mod skipped;
 pub mod spec;
 #[cfg(feature = "state-machine")]
 pub mod state_machine;

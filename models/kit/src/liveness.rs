@@ -48,8 +48,7 @@ use crate::erased::{AnyClaim, AnyRules};
 use crate::explore::{Setup, StaterightModel, impurity_unless_waived, premises_met, serve};
 use crate::gaps::{HAS_CLAIMS, add_gaps, judged_alone};
 use crate::replay::{Header, RecordedTrace, Replayer, WorldRef};
-use crate::report::{FAIR_SUFFIX, PropertyReport, Report, Violation, failed};
-use crate::skipped;
+use crate::report::{ENDLESS_REQUESTS, FAIR_SUFFIX, PropertyReport, Report, Violation, failed};
 use crate::spec::{Spec, Waiver};
 use crate::usage::Usage;
 use crate::world::{Limits, Rules, bounds};
@@ -64,7 +63,7 @@ const EXPLORER: &str = "lasso";
 /// The largest number of liveness claims for one search. A world with more is searched several times.
 pub const CLAIMS_MAX: usize = 8;
 
-/// A check of the liveness claims ([`Liveness::leads_to`](crate::spec::Liveness::leads_to)) of a small world.
+/// A check of the liveness claims ([`Spec::liveness_properties`]) of a small world.
 pub struct LivenessCheck<S: Spec> {
     protocol: &'static str,
     name: &'static str,
@@ -130,7 +129,7 @@ impl<S: Spec> Check for LivenessCheck<S> {
     }
 
     fn skipped_claims(&self, level: Level) -> Vec<(&'static str, Kind)> {
-        skipped::claims(&self.rules(level), skipped::BY_LIVENESS)
+        self.rules(level).erased().claims_of_kind(Kind::Sometimes)
     }
 
     fn waives(&self, waiver: Waiver) -> bool {
@@ -142,7 +141,7 @@ impl<S: Spec> Check for LivenessCheck<S> {
     }
 
     fn serve_explorer(&self, level: Level, port: u16) {
-        serve(StaterightModel::new(self.rules(level).with_early_losses()), port);
+        serve(StaterightModel::new(without_reductions(self.rules(level))), port);
     }
 
     /// Replays both lassos and traces to violations of safety properties.
@@ -154,26 +153,28 @@ impl<S: Spec> Check for LivenessCheck<S> {
 
 /// Checks every liveness claim of the rules' protocol. The names in the report are empty.
 ///
-/// Runs on one thread, because the graphs are small. A violated safety property ends the check as well.
+/// Runs on one thread, because the graphs are small. A violated safety property ends the check as well. If the report
+/// holds, this function prints the summary of its scope.
 #[must_use]
 pub fn run<S: Spec>(rules: Rules<S>, options: &RunOptions, progress: &Progress) -> Report {
     let header = Header::new("", WorldRef::check("", Level::default(), options.limits));
-    skipped::mention(&rules, skipped::BY_LIVENESS);
     let waives_premises = rules.waives(Waiver::UnmetPremises);
     judged_alone(check_claims(&without_reductions(rules), &header, options, progress), waives_premises)
+        .summarised()
 }
 
-/// Fails a test unless each liveness claim holds, if there are any.
+/// Fails a test unless each liveness claim holds. Returns the report, or `None` if there are no claims.
 #[track_caller]
-pub(crate) fn assert_claims_hold<S: Spec>(rules: Rules<S>) {
+pub(crate) fn assert_claims_hold<S: Spec>(rules: Rules<S>) -> Option<Report> {
     if rules.claims().is_empty() {
-        return;
+        return None;
     }
     let rules = without_reductions(rules);
     let header = Header::new("", WorldRef::check("", Level::default(), Limits::default()));
     let report =
         Progress::printed(|progress| check_claims(&rules, &header, &RunOptions::default(), progress));
     crate::assertion::assert_holds(&report, Some(&rules));
+    Some(report)
 }
 
 /// Turns off symmetry reduction and late losses (see `world/successors.rs`). Fairness applies to each node
@@ -194,6 +195,7 @@ fn check_claims(rules: &dyn AnyRules, header: &Header, options: &RunOptions, pro
         let earlier = std::mem::replace(&mut report, check_group(rules, group, header, options, progress));
         report.seconds += earlier.seconds;
         report.cpu_seconds += earlier.cpu_seconds;
+        report.withheld.extend(earlier.withheld);
         report
             .properties
             .splice(..0, earlier.properties.into_iter().filter(|it| it.kind == Kind::Eventually));
@@ -245,6 +247,10 @@ fn check_group(
         // per search.
         report.withheld.insert(format!("{bound}{FAIR_SUFFIX}").leak(), *actions);
     }
+    if graph.endless_requests > 0 {
+        report.withheld.insert(ENDLESS_REQUESTS, graph.endless_requests);
+    }
+    report.coverage.remarks = rules.remarks(Kind::Sometimes);
     add_gaps(rules, &mut report);
     report
 }

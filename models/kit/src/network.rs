@@ -6,6 +6,9 @@
 //! One case is explored only if that budget allows it: the sender retransmits a message while the first copy
 //! is still in flight, and *both* copies arrive. The set merges the two. If the sender's [`Origin`] changed
 //! in between, the merged message has the later one.
+//!
+//! With [`keeps_equal_messages`](crate::spec::Environment::keeps_equal_messages), the network is a multiset
+//! instead, and each copy arrives by itself. All copies have the latest origin.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -95,7 +98,8 @@ impl<M> InFlight<M> {
     }
 }
 
-/// The messages in flight, without duplicates, in the order of their fingerprints.
+/// The messages in flight, in the order of their fingerprints. A message occurs only once, unless the spec
+/// [keeps equal messages](crate::spec::Environment::keeps_equal_messages).
 #[derive(Debug, PartialEq, Eq)]
 pub struct Network<M> {
     messages: SmallVec<[Arc<InFlight<M>>; INLINE]>,
@@ -124,12 +128,26 @@ impl<M> Hash for Network<M> {
 
 impl<M: Ord> Network<M> {
     /// Adds a message. If the same envelope is already in flight, the new one replaces it, because the
-    /// sender's origin may have changed.
-    pub(crate) fn insert(&mut self, flying: Arc<InFlight<M>>) {
-        match self.position(&flying) {
+    /// sender's origin may have changed. Returns whether the two have merged in this way.
+    pub(crate) fn insert(&mut self, flying: Arc<InFlight<M>>) -> bool {
+        let position = self.position(&flying);
+        match position {
             Ok(at) => self.messages[at] = flying,
             Err(at) => self.messages.insert(at, flying),
         }
+        position.is_ok()
+    }
+
+    /// Adds a message beside any equal ones. They all get its origin, because an action names only the envelope
+    /// and could not choose among copies that differ.
+    pub(crate) fn insert_copy(&mut self, flying: Arc<InFlight<M>>) {
+        let position = self.position(&flying);
+        if position.is_ok() {
+            let copies = self.messages.iter_mut().filter(|other| other.envelope == flying.envelope);
+            copies.for_each(|copy| *copy = Arc::clone(&flying));
+        }
+        let (Ok(at) | Err(at)) = position;
+        self.messages.insert(at, flying);
     }
 
     pub(crate) fn contains_message(&self, flying: &InFlight<M>) -> bool {
@@ -150,7 +168,7 @@ impl<M: Ord> Network<M> {
         // avoids compiling a generic sort for each protocol's message type.
         let mut mapped = Self::default();
         for flying in self.messages.iter().map(each) {
-            mapped.insert(flying);
+            mapped.insert_copy(flying);
         }
         mapped
     }

@@ -89,8 +89,9 @@ pub struct Node<S: Spec> {
     pub started_at: Time,
     disk: Arc<Disk<CellOf<S>, EntryOf<S>>>,
     /// Set if the network never loses messages. The order of the sends held in the ledger then matters,
-    /// because it decides which of them a crash loses, so `sort_held_sends` must leave it alone. Each step
-    /// copies this flag from the spec, and comparisons ignore it.
+    /// because it decides which of them a crash loses, so `sort_held_sends` must leave it alone. Also set if
+    /// the spec keeps equal messages, because sorting would remove the copies. Each step copies this flag
+    /// from the spec, and comparisons ignore it.
     pub(crate) keeps_send_order: bool,
 }
 
@@ -241,9 +242,14 @@ impl<S: Spec> Node<S> {
         script: &[u32],
         choice_ranges: &mut Vec<u32>,
     ) -> StepOutcome<TimerOf<S>> {
-        self.keeps_send_order = !spec.extensions().environment.loses_messages();
-        let outcome =
-            StepOutcome { timers_set: SmallVec::new(), has_read_clock: Cell::new(false), has_effect: false };
+        let environment = spec.extensions().environment;
+        self.keeps_send_order = !environment.loses_messages() || environment.keeps_equal_messages();
+        let outcome = StepOutcome {
+            timers_set: SmallVec::new(),
+            has_read_clock: Cell::new(false),
+            has_effect: false,
+            has_merged: false,
+        };
         let mut port = ScriptedContext::<S> {
             spec,
             ledger: &mut self.ledger,
@@ -273,6 +279,8 @@ pub(crate) struct StepOutcome<T> {
     pub(crate) has_read_clock: Cell<bool>,
     /// Whether it had an effect other than on timers.
     pub(crate) has_effect: bool,
+    /// Whether one of its messages has merged with an equal one that waits for the same fsync.
+    pub(crate) has_merged: bool,
 }
 
 /// The `Context` that a machine is stepped with in a world. It is deterministic: `choose` returns the values
@@ -296,9 +304,11 @@ fn unscripted_choice(position: usize) -> u32 {
 }
 
 impl<S: Spec> ScriptedContext<'_, S> {
-    /// Whether the ledger already holds an identical send, with nothing but other sends queued after it.
+    /// Whether the ledger already holds an identical send, with nothing but other sends queued after it. If the
+    /// spec keeps equal messages, only the very last send counts, because the ledger itself drops a copy of that.
     fn is_among_last_sends(&self, to: NodeId, message: &MessageOf<S>) -> bool {
-        let mut sends = self.ledger.pending().rev().map_while(|held| match held {
+        let compared = if self.spec.extensions().environment.keeps_equal_messages() { 1 } else { usize::MAX };
+        let mut sends = self.ledger.pending().rev().take(compared).map_while(|held| match held {
             PendingEffect::Output(Output::Send { to, message }) => Some((*to, message)),
             _ => None,
         });
@@ -343,6 +353,7 @@ impl<S: Spec> Context<S::Machine> for ScriptedContext<'_, S> {
         if let Effect::Send { to, message, release: Release::AfterPersist } = &effect
             && self.is_among_last_sends(*to, message)
         {
+            self.outcome.has_merged = true;
             return;
         }
         // Use zero jitter. The search fires a timer at any moment, regardless of its deadline, so jitter

@@ -2,7 +2,6 @@
 //! `Limits::requests`. A search counts requests only if they have a limit, so the number would stay 0 and
 //! later requests would never be explored.
 
-use crate::reservation;
 use crate::spec::Spec;
 use crate::walk::walk_from;
 use crate::world::{Limits, Rules, Spent, World, draws_from};
@@ -37,9 +36,7 @@ pub(crate) fn lacks_count<S: Spec>(spec: &S, limits: Limits) -> bool {
     differs
 }
 
-/// Prints a warning if `lacks_count`. For assertions that don't fail because of it.
-pub(crate) fn announce<S: Spec>(spec: &S, limits: Limits) {
-    if lacks_count(spec, limits) {
-        reservation::announce(&format!("NOT JUDGED: later requests. {UNCOUNTED}"));
-    }
+/// The line of the scope summary if `lacks_count`. For checks that don't fail because of it.
+pub(crate) fn note<S: Spec>(spec: &S, limits: Limits) -> Option<String> {
+    if lacks_count(spec, limits) { Some(format!("NOT JUDGED: later requests. {UNCOUNTED}")) } else { None }
 }

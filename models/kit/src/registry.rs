@@ -4,10 +4,11 @@
 use std::ops::Range;
 use std::path::PathBuf;
 
-use crate::check::Protocol;
-use crate::numbering;
-use crate::skipped;
-use crate::spec::Spec;
+use crate::check::{Bounds, Protocol};
+use crate::explore::WorldCheck;
+use crate::numbers::count;
+use crate::scope_summary::{SKIPPED_BY_SIMULATION, ScopeSummary};
+use crate::spec::{Spec, all_leads_to};
 use crate::world;
 
 /// The names of the safety world and the liveness world that [`Registry::of_world`] creates.
@@ -40,16 +41,12 @@ impl Registry {
     /// The world is named `world`. If the spec has a `LeadsTo`, a second one named `liveness` judges that under the same limits.
     #[must_use]
     pub fn of_world<S: Spec>(protocol: &'static str, spec: S, limits: world::Limits) -> Self {
-        numbering::announce(&spec, limits);
         let test_path = expression_of_world(protocol, std::any::type_name::<S>(), &limits);
-        let has_liveness = !spec.extensions().liveness.leads_to().is_empty();
+        let has_liveness = !all_leads_to(&spec).is_empty();
         let setup = move |_| (spec.clone(), limits);
         let [safety, liveness] = WORLDS_OF_ONE_SPEC;
-        let mut protocol = Protocol::new(protocol, "this program").world(
-            safety,
-            "everything within the limits",
-            setup.clone(),
-        );
+        let world = WorldCheck::new(protocol, safety, "everything within the limits", setup.clone());
+        let mut protocol = Protocol::new(protocol, "this program").check(world.probing_numbering());
         if has_liveness {
             protocol = protocol.liveness(liveness, "each fair run within the limits", setup);
         }
@@ -69,7 +66,6 @@ impl Registry {
         events: u64,
     ) -> Option<crate::simulate::Report> {
         let simulation = self.protocols.iter().find(|known| known.name == protocol)?.simulation.as_ref()?;
-        eprintln!("{}", skipped::BY_SIMULATION);
         let options = crate::simulate::Options { events, ..Default::default() };
         let plan = crate::simulate::Campaign {
             seeds,
@@ -80,7 +76,16 @@ impl Registry {
             ..Default::default()
         };
         let stop = std::sync::atomic::AtomicBool::new(false);
-        Some(crate::simulate::campaign(&**simulation, &plan, &std::sync::atomic::AtomicU64::new(0), &stop))
+        let report =
+            crate::simulate::campaign(&**simulation, &plan, &std::sync::atomic::AtomicU64::new(0), &stop);
+        if report.failures.is_empty() {
+            let checked = ["each safety property of the spec", "the protocol settles after the faults end"];
+            let mut summary =
+                ScopeSummary::of_invariants(&checked, &Bounds::from([("events", Some(events))]));
+            summary.note(SKIPPED_BY_SIMULATION.to_owned());
+            summary.print(&format!("the simulation of `{protocol}` holds for {} seeds", count(report.seeds)));
+        }
+        Some(report)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The report of a check, and its verdict.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -10,6 +10,8 @@ use crate::coverage::Coverage;
 
 /// The suffix of those keys of [`Report::withheld`] that count only the actions that are subject to fairness.
 pub(crate) const FAIR_SUFFIX: &str = " (fair actions)";
+/// The key of [`Report::withheld`] that counts the withheld requests which a `LeadsTo` allows for ever.
+pub(crate) const ENDLESS_REQUESTS: &str = "requests (allowed for ever)";
 
 /// The result for one property.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -139,23 +141,40 @@ impl Report {
     ///
     /// Such a bound can decide the verdict. If it ends the heartbeats that reset a timer, the timer expires in the world, and never
     /// in a real node.
+    ///
+    /// `requests` is also listed if it withheld a request that a claim [allows for ever](crate::liveness::LeadsTo::allowed_forever).
+    /// An endless stream of requests can starve a client, and a world with this limit has no such run.
     #[must_use]
     pub fn bounds_on_fairness(&self) -> Vec<&'static str> {
-        self.withheld.keys().filter_map(|key| key.strip_suffix(FAIR_SUFFIX)).collect()
+        let requests = self.withheld.contains_key(ENDLESS_REQUESTS).then_some("requests");
+        let bounds: BTreeSet<_> = self.bounds_on_fair_actions().chain(requests).collect();
+        bounds.into_iter().collect()
     }
 
-    /// A caveat for a liveness verdict, which names the `bounds_on_fairness`. `None` if there are none.
-    pub(crate) fn reservation(&self) -> Option<String> {
-        let bounds = self.bounds_on_fairness();
-        (!bounds.is_empty())
-            .then(|| format!("liveness is judged without fair actions beyond: {}", bounds.join(", ")))
+    fn bounds_on_fair_actions(&self) -> impl Iterator<Item = &'static str> {
+        self.withheld.keys().filter_map(|key| key.strip_suffix(FAIR_SUFFIX))
     }
 
-    pub(crate) fn with_reservation(&self, verdict: String) -> String {
-        match self.reservation() {
-            Some(reservation) => format!("{verdict}; {reservation}"),
-            None => verdict,
+    /// Each bound that withheld any action.
+    pub(crate) fn withholding_bounds(&self) -> impl Iterator<Item = &'static str> {
+        let keys = self.withheld.iter().filter(|(key, actions)| **actions > 0 && **key != ENDLESS_REQUESTS);
+        keys.map(|(key, _)| key.strip_suffix(FAIR_SUFFIX).unwrap_or(key))
+    }
+
+    /// Lines about the limits of the search that can explain its verdict, whether it passes or fails.
+    pub(crate) fn caveats(&self) -> Vec<String> {
+        let mut lines = self.coverage.remarks.notes.clone();
+        let bounds: Vec<_> = self.bounds_on_fair_actions().collect();
+        if !bounds.is_empty() {
+            lines.push(format!("liveness is judged without fair actions beyond: {}", bounds.join(", ")));
         }
+        if self.withheld.contains_key(ENDLESS_REQUESTS) {
+            lines.push(
+                "liveness is judged only on runs whose `requests` end, so starvation can go unnoticed"
+                    .to_owned(),
+            );
+        }
+        lines
     }
 
     /// Whether the search never got beyond its initial states. A search of CRDT histories leaves `by_depth`

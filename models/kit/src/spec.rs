@@ -3,12 +3,12 @@
 //!
 //! | trait | content |
 //! |---|---|
-//! | [`Spec`] | nodes, crash recovery, requests, properties: always |
+//! | [`Spec`] | nodes, crash recovery, requests, safety and liveness properties: always |
 //! | [`Environment`] | initial states, bounds of the state space, faults, clocks |
 //! | [`ReductionClaims`] | state-space reduction: symmetry, partial-order reduction |
 //! | [`Rendering`] | what traces and drawings show |
 //! | [`CoverageClasses`] | the phases, inputs and outcomes that coverage counts |
-//! | [`Liveness`] | what must happen eventually, under which fairness |
+//! | [`Liveness`] | the fairness that liveness properties assume |
 //!
 //! A spec names the optional traits that it implements in [`Spec::extensions`].
 
@@ -33,6 +33,7 @@ use serde::de::DeserializeOwned;
 
 use crate::basics::Kind;
 use crate::coverage::{CRASHED, FLUSHED, LOADED, START};
+use crate::fairness::LeadsTo;
 use crate::node::{Frozen, ImageOf};
 use crate::world::{Mistake, World};
 
@@ -148,6 +149,14 @@ pub trait Spec: Clone + Send + Sync + 'static {
     /// The properties that every world is checked for.
     fn properties(&self) -> Vec<Property<Self>>;
 
+    /// What must happen eventually, on every fair run; nothing by default. [`assert_all_hold`](crate::assert_all_hold)
+    /// and liveness worlds check these claims, and every other check names them as not judged.
+    ///
+    /// To change what counts as a fair run, implement [`Liveness`].
+    fn liveness_properties(&self) -> Vec<LeadsTo<Self>> {
+        Vec::new()
+    }
+
     /// The waivers for behaviour that this spec's worlds leave out on purpose; none by default. When a
     /// check fails because its world lacks some behaviour, the message names the waiver that would allow it.
     fn waivers(&self) -> &[Waiver] {
@@ -160,6 +169,13 @@ pub trait Spec: Clone + Send + Sync + 'static {
     fn extensions(&self) -> Extensions<'_, Self> {
         Extensions::default()
     }
+}
+
+/// The liveness claims of `spec`, from both places in which it can declare them.
+pub(crate) fn all_leads_to<S: Spec>(spec: &S) -> Vec<LeadsTo<S>> {
+    let mut claims = spec.liveness_properties();
+    claims.append(&mut spec.extensions().liveness.leads_to());
+    claims
 }
 
 /// An event at one node.

@@ -43,6 +43,7 @@ mod spec;
 mod system;
 mod typed;
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use quorate::replicated::StateMachine;
@@ -71,7 +72,7 @@ pub const DETERMINISTIC: &str = "the state machine is deterministic";
 /// fails as vacuous.
 const SERVED: &str = "a call reaches the service";
 
-/// Explores every state of `model` within `scope`.
+/// Explores every state of `model` within `scope`. If the report holds, prints the properties, the bounds and the number of states.
 ///
 /// Every transition is computed twice, to check that it is [deterministic](DETERMINISTIC). The first 16,384 are repeated 16 times a
 /// second later, so a check that holds takes at least that second. A clock that counts minutes or days is not found.
@@ -80,7 +81,7 @@ const SERVED: &str = "a call reaches the service";
 /// If the model has more than 32 `always` and `sometimes` properties, or [`Scope::goals`] names none of them.
 #[must_use]
 pub fn check<M: Model>(model: M, scope: Scope) -> Report {
-    explore_all(&ModelSpec::world(define(model, scope)), builtin_search)
+    explore_all(&ModelSpec::world(define(model, scope)), builtin_search).summarised()
 }
 
 /// Checks a state machine without a model of its clients: determinism, snapshots, and the encodings of commands and responses.
@@ -168,10 +169,12 @@ fn assert_model(definition: Definition, engine: fn(ModelSpec) -> Report) {
     let spec = ModelSpec::world(definition);
     let report = explore_all(&spec, engine);
     crate::assertion::assert_holds(&report, Some(&Rules::new(spec, LIMITS)));
+    report.print_summary();
 }
 
 fn builtin_search(spec: ModelSpec) -> Report {
-    Progress::printed(|progress| explore::run(Rules::new(spec, LIMITS), &RunOptions::default(), progress))
+    let rules = Arc::new(Rules::new(spec, LIMITS));
+    Progress::printed(|progress| explore::run_quietly(rules, &RunOptions::default(), progress))
 }
 
 fn stateright_search(spec: ModelSpec) -> Report {

@@ -5,17 +5,20 @@
 //! try every order and take the one whose world has the smallest fingerprint. The result is exact whatever
 //! the summaries are; coarse summaries only cost time. (The exception is two worlds of one set with the same
 //! 64-bit fingerprint, which the set of visited states cannot distinguish either.)
+//!
+//! A search does not trust the spec's [claim](crate::spec::ReductionClaims::is_symmetric) that nodes are
+//! interchangeable. It compares its steps under renaming, and drops the reduction if they differ.
 
 use std::sync::Arc;
 
-use quorate::id::{Permutation, Permute};
+use quorate::id::{NodeId, Permutation, Permute};
 use smallvec::SmallVec;
 
 use crate::cache::{Cache, Shared, typed};
 use crate::ghost_state::GhostState;
 use crate::hash::{fingerprint, mix};
 use crate::spec::Spec;
-use crate::world::{Rules, World, node_index};
+use crate::world::{Action, Rules, Withheld, World, node_index};
 
 /// A renaming: node `i` becomes node `to[i]`.
 pub type Renaming = SmallVec<[u8; 8]>;
@@ -25,6 +28,9 @@ type Summaries = SmallVec<[(u8, u64); 8]>;
 
 /// The number of entries in each of the two generations of a worker's caches (see `cache.rs`).
 const CACHE_CAPACITY: usize = 1 << 14;
+
+/// If nodes can be renamed in more ways than this, the guard (see `explore/guard.rs`) only swaps pairs of them.
+const COMPARED_RENAMINGS_MAX: usize = 24;
 
 /// Caches renamed nodes, messages and histories, keyed by fingerprint and renaming. The hit rate is high,
 /// because many worlds share the same nodes and messages.
@@ -86,7 +92,7 @@ impl<S: Spec> Rules<S> {
     }
 
     /// Like [`renamed`], but with a cache.
-    fn renamed(&self, world: &World<S>, renaming: &Renaming) -> World<S> {
+    pub(crate) fn renamed(&self, world: &World<S>, renaming: &Renaming) -> World<S> {
         rename(world, renaming, &mut self.rename_cache.local())
     }
 
@@ -158,6 +164,94 @@ impl<S: Spec> Rules<S> {
         });
         outcome
     }
+}
+
+/// What `explore/guard.rs` needs to know about a spec.
+impl<S: Spec> Rules<S> {
+    /// The renamings under which the guard compares steps. Empty without symmetry reduction.
+    pub(crate) fn renamings(&self) -> Vec<Renaming> {
+        let mut kinds = Summaries::new();
+        for id in (0..self.spec().nodes()).filter(|_| self.is_symmetric()) {
+            kinds.push((self.spec().extensions().reductions.kind(NodeId(id as u64)), 0));
+        }
+        compared_renamings(&kinds)
+    }
+
+    /// Calls `visit` with a node and a key for each group of steps that this node can take in `world`. Steps with
+    /// equal keys have equal results, whatever the rest of the world is.
+    pub(crate) fn for_each_step_key(&self, world: &World<S>, visit: &mut dyn FnMut(NodeId, u64)) {
+        let (limits, spent) = (self.limits(), world.spent);
+        let may_crash = limits.crashes.is_none_or(|most| spent.crashes < most);
+        let may_start_wrongly = spent.wrong_starts < limits.wrong_starts_max();
+        let may_request = limits.requests.is_none_or(|most| spent.requests < most);
+        let context = fingerprint(&(world.ghost_state.fingerprint(), may_crash, may_start_wrongly));
+        let mut requests = Vec::new();
+        for (id, node) in world.ids().zip(world.nodes()) {
+            // The node's own key stands for its timers, its fsyncs, its inbox and its crashes.
+            let own = mix(context, node.fingerprint());
+            visit(id, own);
+            for flying in world.network.messages() {
+                if flying.envelope().to == id {
+                    visit(id, mix(own, flying.fingerprint_with_origin()));
+                }
+            }
+            if may_request {
+                self.spec().requests(world, id, &mut requests);
+            }
+            while let Some(request) = requests.pop() {
+                visit(id, mix(own, fingerprint(&request)));
+            }
+        }
+    }
+
+    /// Calls `visit` with the result of each action of these `nodes`, and of each request at any node. It ignores
+    /// the limit on messages in flight, because a step that does not fit here may fit in another world.
+    pub(crate) fn for_each_outcome(
+        &self,
+        world: &World<S>,
+        nodes: &[NodeId],
+        visit: &mut dyn FnMut(World<S>),
+    ) {
+        let mut actions = Vec::new();
+        self.actions(world, &mut actions, &mut Withheld::new());
+        for action in &actions {
+            let is_wanted = match action {
+                Action::Request(..) => true,
+                Action::Duplicate(..) => false,
+                _ => action.node().is_some_and(|id| nodes.contains(&id)),
+            };
+            let mut next = if is_wanted { self.apply_unbounded(world, action).ok() } else { None };
+            while let Some(applied) = next.take() {
+                // With atomic flushes, a search never visits the worlds between the fsyncs of one step. So
+                // follow those to the last record.
+                if let Action::Flush(_) = action {
+                    next = self.apply_unbounded(&applied.world, action).ok();
+                }
+                visit(applied.world);
+            }
+        }
+    }
+}
+
+/// The renamings within these sorted `kinds`, without the identity: all of them if they are few, or else each swap.
+fn compared_renamings(kinds: &Summaries) -> Vec<Renaming> {
+    let identity: Renaming = (0..=u8::MAX).take(kinds.len()).collect();
+    let earlier_alike = |at: usize| (0..at).filter(move |other| kinds[*other] == kinds[at]);
+    let orders = (0..identity.len()).map(|at| earlier_alike(at).count() + 1).fold(1, usize::saturating_mul);
+    let mut renamings = Vec::new();
+    if orders <= COMPARED_RENAMINGS_MAX {
+        for_each_order(&mut identity.clone(), kinds, 0, &mut |order| renamings.push(renaming(order)));
+        renamings.retain(|renaming| *renaming != identity);
+        return renamings;
+    }
+    for at in 0..identity.len() {
+        for other in earlier_alike(at) {
+            let mut swapped = identity.clone();
+            swapped.swap(at, other);
+            renamings.push(swapped);
+        }
+    }
+    renamings
 }
 
 /// The world with every node renamed.

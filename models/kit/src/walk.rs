@@ -2,12 +2,15 @@
 //! file.
 //!
 //! A walk goes far beyond the bounds of an exhaustive search. It checks every safety property after every action.
+//! The spec's own bounds still apply, and so do its limits. Each bound that withholds an action is printed once per process.
 
+use crate::basics;
+use crate::erased::AnyRules;
 use crate::hash::fingerprint;
 use crate::replay::{Trace, TraceOf};
-use crate::skipped;
+use crate::scope_summary::ScopeSummary;
 use crate::spec::Spec;
-use crate::world::{Action, ActionOf, Rules, TOO_WIDE, World, draws_from};
+use crate::world::{Action, ActionOf, Refused, Rules, TOO_WIDE, Withheld, World, count_withheld, draws_from};
 
 /// How often each kind of action is picked, out of [`WEIGHTS_TOTAL`]. Actions that make progress are frequent,
 /// faults are rare. If a kind has no possible action, its share goes to the next kind that has one. So timers
@@ -159,9 +162,27 @@ pub fn walk_by<S: Spec>(
     choices: impl IntoIterator<Item = u16>,
     visit: impl FnMut(&World<S>, &ActionOf<S>, &World<S>),
 ) -> Walk<S> {
-    skipped::mention(rules, skipped::BY_WALK);
     let world = rules.first_start_of_walks().expect("the protocol has no initial world");
-    walk_from(rules, 0, world, choices, visit)
+    let mut withheld = Withheld::new();
+    let calm_choices = 0;
+    let walk = walk_with_late_faults(rules, 0, world, choices, calm_choices, &mut withheld, visit);
+    if walk.violated.is_none() {
+        print_findings(rules, "walk", std::any::type_name::<S>(), walk.steps() as u64, &withheld);
+    }
+    walk
+}
+
+/// Prints what is new in the scope summary of `entry_point` for the `spec` of this name, after an input that has
+/// passed with this number of `actions`.
+pub(crate) fn print_findings(
+    rules: &dyn AnyRules,
+    entry_point: &'static str,
+    spec: &'static str,
+    actions: u64,
+    withheld: &Withheld,
+) {
+    let summary = ScopeSummary::of_rules(rules, &[basics::Kind::Always], withheld);
+    summary.print_once(entry_point, spec, &|| format!("an input holds for {actions} actions"));
 }
 
 /// As [`walk_by`], from `world`, which is the initial world with the index `origin`.
@@ -173,17 +194,18 @@ pub(crate) fn walk_from<S: Spec>(
     visit: impl FnMut(&World<S>, &ActionOf<S>, &World<S>),
 ) -> Walk<S> {
     let calm_choices = 0;
-    walk_with_late_faults(rules, origin, world, choices, calm_choices, visit)
+    walk_with_late_faults(rules, origin, world, choices, calm_choices, &mut Withheld::new(), visit)
 }
 
 /// Like [`walk_from`], but ignores any crash or duplicate that one of the first `calm_choices` choices picks.
-/// That saves those fault budgets for later in the walk.
+/// That saves those fault budgets for later in the walk. Counts in `withheld` the actions that a bound withholds.
 pub(crate) fn walk_with_late_faults<S: Spec>(
     rules: &Rules<S>,
     origin: usize,
     world: World<S>,
     choices: impl IntoIterator<Item = u16>,
     calm_choices: usize,
+    withheld: &mut Withheld,
     mut visit: impl FnMut(&World<S>, &ActionOf<S>, &World<S>),
 ) -> Walk<S> {
     let world = world.counting();
@@ -196,7 +218,7 @@ pub(crate) fn walk_with_late_faults<S: Spec>(
             break;
         }
         actions.clear();
-        rules.actions_of_walk(&walk.world, &mut actions);
+        rules.actions_of_walk(&walk.world, &mut actions, withheld);
         // A choice can select only among the first `PICKABLE` actions of a kind. If there may be more, rotate
         // the list by a pseudo-random amount. Otherwise the actions of the last nodes could never be picked.
         if actions.len() > PICKABLE {
@@ -210,7 +232,11 @@ pub(crate) fn walk_with_late_faults<S: Spec>(
         if action.choices() == TOO_WIDE {
             rules.fill_in_choices(&walk.world, &mut action, &mut draws_from(&(choice, walk.steps())));
         }
-        let Ok(next) = rules.apply_keeping_names(&walk.world, &action) else {
+        let applied = rules.apply_keeping_names(&walk.world, &action);
+        if let Err(Refused::Bound(bound)) = applied {
+            count_withheld(withheld, bound);
+        }
+        let Ok(next) = applied else {
             walk.withheld += 1;
             continue;
         };

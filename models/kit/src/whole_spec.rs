@@ -3,6 +3,7 @@
 use crate::explore::{Explorer, assert_search};
 use crate::liveness::assert_claims_hold;
 use crate::numbering::{UNCOUNTED, lacks_count};
+use crate::scope_summary::ScopeSummary;
 use crate::spec::Spec;
 use crate::world::{Limits, Rules};
 
@@ -10,7 +11,10 @@ use crate::world::{Limits, Rules};
 /// each `sometimes`, and each [`LeadsTo`](crate::liveness::LeadsTo).
 ///
 /// The first search is that of [`assert_holds`](crate::assert_holds). If the spec has a `LeadsTo`, a [second one](crate::liveness)
-/// follows, which keeps all states in memory. It prints each [bound that withheld a fair action](crate::check::Report::bounds_on_fairness).
+/// follows, which keeps all states in memory.
+///
+/// If all claims hold, it prints one summary of both searches: the claims, the number of states, and each bound that withheld an
+/// action. The test harness does not capture the summary.
 ///
 /// # Panics
 /// As `assert_holds`. Also if a fair run violates a `LeadsTo`, or if no state meets its premise. Also if a short walk shows that the
@@ -31,7 +35,12 @@ pub fn assert_all_hold_with_stateright<S: Spec>(spec: S, limits: Limits) {
 
 #[track_caller]
 fn assert_all<S: Spec>(spec: S, limits: Limits, explorer: Explorer) {
-    assert_search(spec.clone(), limits, explorer, &[]);
+    let safety = assert_search(spec.clone(), limits, explorer);
     assert!(!lacks_count(&spec, limits), "VACUOUS: {UNCOUNTED}");
-    assert_claims_hold(Rules::new(spec, limits));
+    let liveness = assert_claims_hold(Rules::new(spec, limits));
+    let mut headline = safety.headline();
+    if let Some(liveness) = &liveness {
+        headline = format!("{headline}, and liveness in {}", liveness.extent());
+    }
+    ScopeSummary::of_reports([&safety].into_iter().chain(&liveness)).print(&headline);
 }

@@ -15,6 +15,7 @@ mod enabled;
 mod interner;
 mod limits;
 mod mistake;
+mod notes;
 mod start;
 mod successors;
 mod transition;
@@ -47,6 +48,8 @@ pub(crate) use interner::{HISTORIES_HASH, INPUTS_HASH, NODES_HASH};
 pub(crate) use limits::bounds;
 pub use limits::{Limits, Spent};
 pub use mistake::{FoundState, Mistake, disk_of};
+use notes::Notes;
+pub(crate) use start::UNRENAMED_ORIGINS;
 pub use successors::{Lost, Successor};
 use transition::StepCache;
 pub(crate) use transition::Transition;
@@ -375,6 +378,7 @@ pub struct Rules<S: Spec> {
     atomic_flushes: bool,
     layers: bool,
     is_simulation: bool,
+    keeps_equal_messages: bool,
     /// Whether messages carry the sender's `origin` and go through the receiver's `admit_message`. False if
     /// the spec has `Waiver::Admission`.
     has_admission: bool,
@@ -387,6 +391,7 @@ pub struct Rules<S: Spec> {
     explores_crashes: bool,
     pub(crate) rename_cache: PerThread<RenameCache>,
     step_cache: PerThread<StepCache>,
+    pub(crate) notes: Notes,
 }
 
 impl<S: Spec> Rules<S> {
@@ -400,7 +405,10 @@ impl<S: Spec> Rules<S> {
         // ascending order, a node could get the id of a node of another kind, so we turn it off.
         let kinds = (0..spec.nodes()).map(|at| claims.kind(NodeId(at as u64)));
         let symmetric = claims.is_symmetric() && kinds.is_sorted();
-        let late_losses = claims.faults_are_invisible();
+        let layers = claims.faults_are_invisible();
+        // The argument for late losses (see `successors.rs`) needs a network that is a set.
+        let keeps_equal_messages = spec.extensions().environment.keeps_equal_messages();
+        let late_losses = layers && !keeps_equal_messages;
         // A wrong start can roll back or erase a disk. The reductions `removes_without_effect` and
         // `atomic_flushes` rely on disks that keep their content, so both are off if wrong starts are allowed
         // (see "Wrong starts" in `successors.rs`).
@@ -414,13 +422,15 @@ impl<S: Spec> Rules<S> {
             removes_without_effect: disks_last,
             late_losses,
             atomic_flushes: disks_last,
-            layers: late_losses,
+            layers,
             is_simulation: false,
+            keeps_equal_messages,
             has_admission,
             replays_walks: false,
             explores_crashes: true,
             rename_cache: PerThread::default(),
             step_cache: PerThread::default(),
+            notes: Notes::default(),
         }
     }
 
@@ -518,11 +528,11 @@ impl<S: Spec> Rules<S> {
         self.spec.waivers().contains(&waiver)
     }
 
-    /// A copy of these rules with empty caches and coverage counters.
+    /// A copy of these rules with empty caches, coverage counters and notes.
     pub(crate) fn with_empty_caches(&self) -> Self {
-        let Self { spec, limits, properties, rename_cache, step_cache, .. } =
+        let Self { spec, limits, properties, rename_cache, step_cache, notes, .. } =
             Self::new(self.spec.clone(), self.limits);
-        Self { spec, limits, properties, rename_cache, step_cache, ..*self }
+        Self { spec, limits, properties, rename_cache, step_cache, notes, ..*self }
     }
 
     /// A copy of these rules for replaying the trace of a random walk. It counts [`Spent`] as the walk did,

@@ -103,7 +103,8 @@ fn numbered_requests_without_a_limit_are_named_as_not_judged() {
         let limits = Limits::faults(2, 0, 0);
         quorate_check::assert_holds(Flaw::IsDiskless, limits);
         quorate_check::assert_holds_with_stateright(Flaw::IsDiskless, limits);
-        let _ = Registry::of_world("courier", Flaw::IsDiskless, limits);
+        let registry = Registry::of_world("courier", Flaw::IsDiskless, limits);
+        assert_check(&*registry.protocols[0].checks[0]);
         return;
     }
     let output = output_of_child();
@@ -112,9 +113,21 @@ fn numbered_requests_without_a_limit_are_named_as_not_judged() {
 
 /// Runs the calling test in another process, and returns its standard error.
 pub(super) fn output_of_child() -> String {
+    run_child(&["--nocapture"])
+}
+
+/// As [`output_of_child`], but only what an ordinary `cargo test` shows of a passing test.
+pub(super) fn uncaptured_output_of_child() -> String {
+    run_child(&[])
+}
+
+fn run_child(options: &[&str]) -> String {
     let folder = tempfile::tempdir().unwrap();
     let mut child = Command::new(env::current_exe().unwrap());
-    child.args(["--exact", thread::current().name().unwrap(), "--nocapture"]);
+    child
+        .args(["--exact", thread::current().name().unwrap()])
+        .args(options)
+        .env_remove("RUST_TEST_NOCAPTURE");
     child.env(IS_CHILD, "yes").env("TMPDIR", folder.path()).env("RUST_BACKTRACE", "0");
     String::from_utf8(child.output().unwrap().stderr).unwrap()
 }
@@ -133,8 +146,7 @@ fn run_cells() {
     for (.., call) in ENTRY_POINTS {
         for flaw in FLAWS {
             eprintln!("\0");
-            // Some entry points name a claim only once on each thread.
-            if let Some(text) = thread::spawn(move || failure(|| call(flaw))).join().unwrap() {
+            if let Some(text) = failure(|| call(flaw)) {
                 eprintln!("{FAILS}{text}");
             }
         }

@@ -23,7 +23,10 @@ fn a_start_or_a_prologue_that_is_cut_short_is_named() {
         (Oddity::EndlessPrologue, "prologue, because it has over 256 actions"),
     ];
     if env::var_os(IS_CHILD).is_some() {
-        cases.iter().for_each(|(oddity, _)| drop(initial_worlds(*oddity)));
+        // Some of these worlds are vacuous. The message of their failure then has the line.
+        for (oddity, _) in cases {
+            failure(|| quorate_check::assert_holds(oddity, Limits::faults(2, 0, 0)));
+        }
         return;
     }
     let output = output_of_child();
@@ -56,11 +59,11 @@ fn descending_kinds_retain_their_names() {
 }
 
 #[test]
-fn a_violation_that_only_false_symmetry_causes_says_so() {
+fn false_symmetry_causes_no_violation() {
     // The canonical form renames the node that counts in one of the two cases.
-    let failures = [0, 1].map(|id| failure(|| assert_all_hold(Oddity::OnlyOneCounts(id), limits())));
-    let text = failures.into_iter().flatten().next().expect("a false violation");
-    assert!(text.contains("claims a symmetry that its nodes lack"), "{text}");
+    for id in [0, 1] {
+        assert_all_hold(Oddity::OnlyOneCounts(id), limits());
+    }
 }
 
 #[test]

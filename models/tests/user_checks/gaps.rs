@@ -446,7 +446,9 @@ fn many_sometimes_properties_are_reached_or_refused() {
 
 #[test]
 fn a_liveness_world_says_what_its_claims_lack() {
-    for (claims, words) in [(0, "`Liveness::leads_to`"), (1, "no state meets the premise of \"it ends\"")] {
+    for (claims, words) in
+        [(0, "`Spec::liveness_properties`"), (1, "no state meets the premise of \"it ends\"")]
+    {
         let spec = Bells { claims, ..ringing(Vec::new) };
         let world: &dyn Check = &LivenessCheck::new("bells", "live", "", move |_| (spec.clone(), limits(1)));
         assert_panics(|| drop(world.assert_holds(&RunOptions::default())), &[words]);

@@ -27,7 +27,7 @@ no_nodes_inside!(
 /// are left unchanged.
 ///
 /// With [`pre_vote`](super::Config::pre_vote), the node with the lower id wins a tie, so node ids affect
-/// behaviour. A model with pre-vote must therefore not use symmetry reduction.
+/// behaviour. A search by `quorate-check` notices that, and then runs without symmetry reduction.
 impl<C: Payload + Permute> Permute for Raft<C> {
     fn permute(&mut self, by: &Permutation<'_>) {
         let before = Arc::clone(self.membership());

@@ -138,7 +138,11 @@ fn agree(layered: &Report, builtin: &Report, stateright: &Report) -> bool {
         report.violation.is_none().then(|| report.properties.iter().map(|it| it.holds).collect())
     };
     let counts = |report: &Report| report.violation.is_none().then_some((report.unique, report.states));
+    // The guard of symmetry compares properties only in some states, which depend on the search order. So one
+    // run may drop the reduction and the other keep it.
+    let is_reduced_alike =
+        builtin.coverage.remarks.is_up_to_symmetry == stateright.coverage.remarks.is_up_to_symmetry;
     verdict(layered) == verdict(stateright)
         && verdict(builtin) == verdict(stateright)
-        && counts(builtin) == counts(stateright)
+        && (!is_reduced_alike || counts(builtin) == counts(stateright))
 }

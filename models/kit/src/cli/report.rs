@@ -22,10 +22,11 @@ use std::path::Path;
 use serde_json::Value;
 
 use crate::check::{Check, Report};
+use crate::scope_summary::Detail;
 use crate::trace::load_rules;
 
 use super::json::write_file;
-use super::{Bounds, CheckArgs, Registry};
+use super::{Bounds, CheckArgs, Registry, summary};
 
 /// The results to report.
 pub(super) struct Results<'a> {
@@ -33,6 +34,8 @@ pub(super) struct Results<'a> {
     checks: &'a [&'a dyn Check],
     reports: &'a [Report],
     bounds: Bounds,
+    /// Each protocol with the lines of its scope summary.
+    scopes: Vec<(&'static str, Vec<String>)>,
     /// How users call the command.
     command: &'static str,
     /// The drawings of violations, each with the name of its check.
@@ -52,10 +55,12 @@ pub(super) fn write(
     if args.html.is_none() && args.markdown.is_none() {
         return Ok(());
     }
+    let scopes = summary::scopes(checks, reports, args.bounds).into_iter();
     let results = Results {
         checks,
         reports,
         bounds: args.bounds,
+        scopes: scopes.map(|(protocol, scope)| (protocol, scope.lines(Detail::Full))).collect(),
         command: registry.command,
         drawings: if args.html.is_some() { drawings(registry, reports) } else { Vec::new() },
         mutants: args.mutants.as_deref().map(read).transpose()?,

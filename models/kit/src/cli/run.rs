@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::check::{Check, Report, RunOptions};
-use crate::skipped;
+use crate::scope_summary::{Detail, ScopeSummary};
 
 use super::coverage::fail_vacuous_properties;
 use super::engines::{self, CrossCheck, Engine};
@@ -113,23 +113,15 @@ struct Results<'a> {
 }
 
 impl Results<'_> {
-    /// Warnings about what the passing worlds did not verify: liveness verdicts that depend on a bound, and
-    /// properties that no world of the protocol checked.
-    fn reservations(&self) -> Vec<String> {
-        let mut lines = Vec::new();
-        for (check, report) in self.checks.iter().zip(&self.reports).filter(|(_, report)| report.holds()) {
-            let siblings = self.reports.iter().filter(|other| other.protocol == report.protocol);
-            let judged = summary::distinct_properties(&siblings.collect::<Vec<_>>());
-            let mut unjudged = check.skipped_claims(self.args.bounds.into());
-            unjudged.retain(|claim| !judged.contains(claim));
-            for text in unjudged.into_iter().map(skipped::text).chain(report.reservation()) {
-                let line = format!("{}: {text}", report.protocol);
-                if !lines.contains(&line) {
-                    lines.push(line);
-                }
-            }
+    /// Prints one scope summary for the whole run. The table above it has the numbers of states.
+    fn print_scope(&self, screen: &mut Screen<'_>) {
+        let scopes = summary::scopes(self.checks, &self.reports, self.args.bounds);
+        let detail = if scopes.len() == 1 { Detail::Full } else { Detail::Brief };
+        let mut all = ScopeSummary::default();
+        scopes.into_iter().for_each(|(_, scope)| all.extend(scope));
+        for line in all.lines(detail) {
+            screen.print(wrapped(&line, usize::from(screen.width), 2));
         }
-        lines
     }
 
     /// Prints the tables, and writes the files of results. Returns the exit status.
@@ -140,9 +132,7 @@ impl Results<'_> {
             screen.print(summary::details(registry, checks, reports, args.bounds, screen.width));
         }
         Overview::new(checks, reports, cross_checks, *by_world).print(screen);
-        for line in self.reservations() {
-            screen.print(wrapped(&line, usize::from(screen.width), 2));
-        }
+        self.print_scope(screen);
         if !args.verbose {
             let bounds = args.bounds.name();
             let by = if args.engine == Some(Engine::Stateright) { " by stateright" } else { "" };

@@ -120,7 +120,7 @@ pub(super) fn simulate(
     } else {
         screen.print(format_args!("\n{}\nDetails: simulate --verbose", overview(&ran, screen.width)));
     }
-    screen.print(crate::skipped::BY_SIMULATION);
+    screen.print(crate::scope_summary::SKIPPED_BY_SIMULATION);
     let hash: TraceHash = ran.iter().map(|ran| ran.report.hash).sum();
     if let Some(file) = &args.json {
         let planted = (registry.mutants.reached)();

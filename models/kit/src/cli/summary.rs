@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use crate::check::{Check, Kind, Report};
+use crate::scope_summary::ScopeSummary;
 
 use super::engines::ENGINES_AGREE;
 use super::table::{Column, Row, bounds, bytes, count, count_noun, rate, seconds, table, wrapped};
@@ -22,7 +23,7 @@ pub(super) fn row(report: &Report) -> String {
         "{}/{}: {} ({}, {} unique of {} states, depth {}, {})",
         report.protocol,
         report.name,
-        report.with_reservation(Verdict::of(report).text()),
+        Verdict::of(report).text(),
         explored(report),
         count(report.unique),
         count(report.states),
@@ -158,7 +159,7 @@ fn properties(reports: &[Report], width: u16) -> String {
         let _ = writeln!(text, "{protocol}: {}", count_noun(known.len(), "property"));
         let widest = known.iter().map(|(name, _)| name.chars().count()).max().unwrap_or(0);
         for (name, kind) in known {
-            let word = kind_name(kind);
+            let word = kind.name();
             let indent = 2 + 12 + widest + 2;
             let standings = wrapped(&status_text(name, kind, &reports), usize::from(width), indent);
             let _ = writeln!(text, "  {word:<12}{name:<widest$}  {standings}");
@@ -176,15 +177,6 @@ pub(super) fn distinct_properties(reports: &[&Report]) -> Vec<(&'static str, Kin
         }
     }
     known
-}
-
-/// The kind of a property in one word.
-pub(super) const fn kind_name(kind: Kind) -> &'static str {
-    match kind {
-        Kind::Always => "always",
-        Kind::Sometimes => "sometimes",
-        Kind::Eventually => "eventually",
-    }
 }
 
 /// Describes the status of one property across `reports`, worst first. Worlds in which it holds are only
@@ -262,6 +254,25 @@ fn totals(reports: &[Report], level: Bounds) -> String {
         count(states),
         seconds(wall),
     )
+}
+
+/// The scope summary of each protocol. `reports[i]` belongs to `checks[i]`.
+pub(super) fn scopes(
+    checks: &[&dyn Check],
+    reports: &[Report],
+    level: Bounds,
+) -> Vec<(&'static str, ScopeSummary)> {
+    let mut scopes = Vec::new();
+    for (protocol, own) in by_protocol(reports) {
+        let mut scope = ScopeSummary::of_reports(own);
+        for (check, report) in checks.iter().zip(reports) {
+            if report.protocol == protocol && report.holds() {
+                scope.skip(check.skipped_claims(level.into()));
+            }
+        }
+        scopes.push((protocol, scope));
+    }
+    scopes
 }
 
 /// Reports grouped by protocol, in the order in which protocols first appear.

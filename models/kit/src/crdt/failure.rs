@@ -1,20 +1,23 @@
 //! Turns a history that violates a rule into the failure of a test: a trace in words, and a drawing.
 
 use super::search::{CHANGES_MAX, deepen, model};
-use super::{Bounds, EFFECT, Replicated, Violation};
+use super::{Bounds, DUPLICATES, EFFECT, Explored, LOCAL, MERGE, ORDER, Replicated, VIEW, Violation};
 use crate::assertion::trace_text;
 use crate::draw::{Delivery, Drawing, Lane, LocalKind, Row, RowKind};
 use crate::engine::Progress;
+use crate::numbers::count;
 use crate::report;
+use crate::scope_summary::ScopeSummary;
 
-/// Explores all histories within `bounds`, and fails a test unless all rules hold.
+/// Explores all histories within `bounds`, and fails a test unless all rules hold. Otherwise prints the rules, the bounds and
+/// the number of histories.
 ///
 /// # Panics
 /// If a rule is violated, no operation has an effect, or `bounds` has more than 16 changes. For a violation, the message has a
 /// shortest history, what each replica sees, and the path of a drawing in the temporary directory.
 #[track_caller]
 pub fn assert_holds<R: Replicated>(subject: R, bounds: Bounds) {
-    assert_search(bounds, |progress| deepen(&subject, bounds, progress).err());
+    assert_search(bounds, |progress| deepen(&subject, bounds, progress));
 }
 
 /// As [`assert_holds`], with [`stateright`] as the engine. Each history is one of its states.
@@ -23,18 +26,25 @@ pub fn assert_holds<R: Replicated>(subject: R, bounds: Bounds) {
 /// As [`assert_holds`], and [near the end of memory](crate::check::RunOptions::max_memory_bytes).
 #[track_caller]
 pub fn assert_holds_with_stateright<R: Replicated>(subject: R, bounds: Bounds) {
-    assert_search(bounds, |progress| model::explore(subject, bounds, progress).err());
+    assert_search(bounds, |progress| model::explore(subject, bounds, progress));
 }
 
 #[track_caller]
-fn assert_search(Bounds { changes, .. }: Bounds, search: impl FnOnce(&Progress) -> Option<Violation>) {
+fn assert_search(
+    Bounds { replicas, changes }: Bounds,
+    search: impl FnOnce(&Progress) -> Result<Explored, Violation>,
+) {
     assert!(
         changes <= CHANGES_MAX,
         "changes is {changes}, but a search holds at most {CHANGES_MAX}: lower it"
     );
-    if let Some(violation) = Progress::printed(search) {
-        panic!("{}", failure(violation));
-    }
+    let explored = match Progress::printed(search) {
+        Ok(explored) => explored,
+        Err(violation) => panic!("{}", failure(violation)),
+    };
+    let bounds = [("replicas", Some(replicas)), ("changes", Some(changes as u64))].into();
+    let summary = ScopeSummary::of_invariants(&[LOCAL, ORDER, DUPLICATES, MERGE, VIEW], &bounds);
+    summary.print(&format!("holds in {} histories", count(explored.histories)));
 }
 
 fn failure(Violation { rule, difference, scene, .. }: Violation) -> String {

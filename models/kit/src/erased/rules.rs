@@ -3,11 +3,11 @@
 use quorate::id::{NodeId, Permutation, Permute as _};
 
 use super::{AnyAction, AnyEnvelope, AnyValue, AnyWorld};
-use crate::basics::{Bounds, Kind};
+use crate::basics::{Bounds, Kind, Remarks};
 use crate::coverage::{Coverage, StepFacts};
 use crate::fairness::{Fairness, LeadsTo, fairness_class};
 use crate::replay::crash_effects;
-use crate::spec::{Claim, MessageOf, PhaseLabel, RequestOf, Shown, Spec, TimerOf, Waiver};
+use crate::spec::{Claim, MessageOf, PhaseLabel, RequestOf, Shown, Spec, TimerOf, Waiver, all_leads_to};
 use crate::symmetry::Renaming;
 use crate::world::{
     Action, ActionOf, Limits, Refused, Rules, Script, Successor, Withheld, bounds, count_withheld,
@@ -26,6 +26,19 @@ pub(crate) trait AnyRules: Send + Sync + 'static {
     fn waives(&self, waiver: Waiver) -> bool;
     fn with_empty_caches(&self) -> Box<dyn AnyRules>;
     fn without_crashes(&self) -> Box<dyn AnyRules>;
+    /// A copy with empty caches, and without symmetry reduction.
+    fn without_symmetry(&self) -> Box<dyn AnyRules>;
+    fn is_lossless(&self) -> bool;
+    fn has_merged(&self) -> bool;
+    /// The lines that the scope summary must have about these rules (see `world/notes.rs`).
+    fn notes(&self) -> Vec<String>;
+    fn note(&self, line: String);
+
+    fn renamings(&self) -> Vec<Renaming>;
+    fn renamed(&self, world: &AnyWorld, renaming: &Renaming) -> AnyWorld;
+    fn for_each_step_key(&self, world: &AnyWorld, visit: &mut dyn FnMut(NodeId, u64));
+    /// The worlds of [`Rules::for_each_outcome`].
+    fn outcomes(&self, world: &AnyWorld, nodes: &[NodeId]) -> Vec<AnyWorld>;
 
     fn initial_worlds(&self) -> Vec<AnyWorld>;
     fn initial_world(&self, origin: usize) -> Option<AnyWorld>;
@@ -43,6 +56,8 @@ pub(crate) trait AnyRules: Send + Sync + 'static {
     fn steps(&self, world: &AnyWorld, withheld: &mut Withheld, fair: &mut Withheld) -> Vec<Step>;
     /// The actions that a fair run would have to take eventually, but that a bound withholds in `world`.
     fn withheld_steps(&self, world: &AnyWorld) -> Vec<WithheldStep>;
+    /// The requests that the limit `requests` withholds in `world`.
+    fn withheld_requests(&self, world: &AnyWorld) -> Vec<AnyAction>;
     /// False if `action` is a request that `Spec::requests` does not offer in `world`. Applying an action
     /// does not check this.
     fn is_offered(&self, world: &AnyWorld, action: &AnyAction) -> bool;
@@ -69,6 +84,7 @@ pub(crate) trait AnyRules: Send + Sync + 'static {
     fn action_text(&self, world: &AnyWorld, action: &AnyAction) -> String;
     /// The notices that an action delivers, in words.
     fn notice_texts(&self, world: &AnyWorld, action: &AnyAction) -> Vec<String>;
+    fn loses_by_merge(&self, world: &AnyWorld, action: &AnyAction) -> bool;
     fn describe_world(&self, world: &AnyWorld) -> String;
     /// The spec's summary of a node's machine, which may be empty.
     fn summary(&self, world: &AnyWorld, id: NodeId) -> String;
@@ -133,6 +149,27 @@ impl dyn AnyRules {
     pub(crate) fn properties(&self) -> impl Iterator<Item = (&'static str, Kind)> {
         (0..).map_while(|index| self.property(index))
     }
+
+    /// Like `properties`, followed by each `LeadsTo` with the kind `Eventually`.
+    pub(crate) fn named_claims(&self) -> impl Iterator<Item = (&'static str, Kind)> {
+        self.properties().chain(self.claims().into_iter().map(|claim| (claim.name(), Kind::Eventually)))
+    }
+
+    /// Those of the `named_claims` that have this kind.
+    pub(crate) fn claims_of_kind(&self, wanted: Kind) -> Vec<(&'static str, Kind)> {
+        self.named_claims().filter(|(_, kind)| *kind == wanted).collect()
+    }
+
+    /// The remarks on a search under these rules, which has not checked the claims of the kind `skipped`.
+    pub(crate) fn remarks(&self, skipped: Kind) -> Remarks {
+        Remarks {
+            skipped: self.claims_of_kind(skipped),
+            notes: self.notes(),
+            has_merged: self.has_merged(),
+            is_up_to_symmetry: !self.renamings().is_empty(),
+            is_printed: false,
+        }
+    }
 }
 
 impl<S: Spec> Rules<S> {
@@ -188,6 +225,44 @@ impl<S: Spec> AnyRules for Rules<S> {
 
     fn without_crashes(&self) -> Box<dyn AnyRules> {
         Box::new(self.without_crashes())
+    }
+
+    fn without_symmetry(&self) -> Box<dyn AnyRules> {
+        Box::new(self.with_empty_caches().without_symmetry())
+    }
+
+    fn is_lossless(&self) -> bool {
+        self.is_lossless()
+    }
+
+    fn has_merged(&self) -> bool {
+        self.has_merged()
+    }
+
+    fn notes(&self) -> Vec<String> {
+        self.notes.lines()
+    }
+
+    fn note(&self, line: String) {
+        self.notes.add(line);
+    }
+
+    fn renamings(&self) -> Vec<Renaming> {
+        self.renamings()
+    }
+
+    fn renamed(&self, world: &AnyWorld, renaming: &Renaming) -> AnyWorld {
+        AnyWorld::new(self.renamed(world.typed(), renaming))
+    }
+
+    fn for_each_step_key(&self, world: &AnyWorld, visit: &mut dyn FnMut(NodeId, u64)) {
+        self.for_each_step_key(world.typed(), visit);
+    }
+
+    fn outcomes(&self, world: &AnyWorld, nodes: &[NodeId]) -> Vec<AnyWorld> {
+        let mut outcomes = Vec::new();
+        self.for_each_outcome(world.typed(), nodes, &mut |next| outcomes.push(AnyWorld::new(next)));
+        outcomes
     }
 
     fn initial_worlds(&self) -> Vec<AnyWorld> {
@@ -290,6 +365,16 @@ impl<S: Spec> AnyRules for Rules<S> {
         steps
     }
 
+    fn withheld_requests(&self, world: &AnyWorld) -> Vec<AnyAction> {
+        let mut requests = Vec::new();
+        self.for_each_unoffered(world.typed(), &mut |action, _| {
+            if let Action::Request(..) = action {
+                requests.push(AnyAction::of::<S>(action));
+            }
+        });
+        requests
+    }
+
     fn is_offered(&self, world: &AnyWorld, action: &AnyAction) -> bool {
         let Action::Request(id, request, _) = action.typed::<S>() else { return true };
         let mut offered = Vec::new();
@@ -337,7 +422,7 @@ impl<S: Spec> AnyRules for Rules<S> {
 
     fn claims(&self) -> Vec<Box<dyn AnyClaim>> {
         let mut claims: Vec<Box<dyn AnyClaim>> = Vec::new();
-        for claim in self.spec().extensions().liveness.leads_to() {
+        for claim in all_leads_to(self.spec()) {
             claims.push(Box::new(claim));
         }
         claims
@@ -365,6 +450,10 @@ impl<S: Spec> AnyRules for Rules<S> {
 
     fn notice_texts(&self, world: &AnyWorld, action: &AnyAction) -> Vec<String> {
         self.notice_texts(world.typed(), &action.typed::<S>())
+    }
+
+    fn loses_by_merge(&self, world: &AnyWorld, action: &AnyAction) -> bool {
+        self.loses_by_merge(world.typed(), &action.typed::<S>())
     }
 
     fn describe_world(&self, world: &AnyWorld) -> String {

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use stateright::{Checker, HasDiscoveries, Model};
 
 use super::counts::Count;
+use super::guard::SymmetryGuard;
 use super::model::{AnySuccessor, FoundWorld, SAFE, StaterightModel, Watch};
 use super::{Explored, poll};
 use crate::engine::{Progress, RunOptions};
@@ -20,8 +21,13 @@ const SHORTEST_STATES: u64 = 20_000_000;
 const SHORTEST_TIME: Duration = Duration::from_secs(120);
 
 /// Explores everything within the rules by stateright's depth-first search.
-pub(super) fn explore(rules: Arc<dyn AnyRules>, options: &RunOptions, progress: &Progress) -> Explored {
-    let (began, watch) = (Instant::now(), Arc::new(Watch::default()));
+pub(super) fn explore(
+    rules: Arc<dyn AnyRules>,
+    guard: Option<Arc<SymmetryGuard>>,
+    options: &RunOptions,
+    progress: &Progress,
+) -> Explored {
+    let (began, watch) = (Instant::now(), Arc::new(Watch::guarded_by(guard)));
     let model = StaterightModel::of(Arc::clone(&rules)).with_named_properties().watched(&watch);
     let mut checker =
         model.checker().threads(options.threads.max(1)).finish_when(HasDiscoveries::AnyFailures).spawn_dfs();
@@ -38,21 +44,18 @@ pub(super) fn explore(rules: Arc<dyn AnyRules>, options: &RunOptions, progress: 
     // also expanded.
     let stopped = panicked || counted.expanded != unique;
     let coverage = rules.coverage();
+    watch.is_finished.store(true, Ordering::Relaxed);
     let mut discoveries = checker.discoveries();
     let failure = checker.model().properties().into_iter().find_map(|property| {
         property.expectation.discovery_is_failure().then(|| discoveries.remove(property.name)).flatten()
     });
-    // Stateright keeps only one discovery per name, but several properties may share a name. So check that
-    // this property's own predicate holds in the discovered world.
-    let is_reached = |(index, (name, _))| {
-        let found = discoveries.get(name).map(|path| &path.last_state().world);
-        found.is_some_and(|world| rules.predicate(index, world) == Some(true))
-    };
+    let is_reached =
+        |index| checker.model().sometimes_name(index).is_some_and(|name| discoveries.contains_key(name));
     Explored {
         counts: Count { expanded: unique, states: checker.state_count() as u64, ..counted },
         stopped,
         coverage,
-        reached: rules.properties().enumerate().map(is_reached).collect(),
+        reached: (0..rules.properties().count()).map(is_reached).collect(),
         // If we cannot convert the path, use an empty one, so that the violation is still reported.
         violating_path: failure.map(|path| indices(&*rules, &path.into_vec()).unwrap_or_default()),
         usage: crate::usage::Usage::now(),

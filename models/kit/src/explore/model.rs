@@ -6,15 +6,17 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::hash::{Hash, Hasher};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use stateright::{Model, Property};
 
 use super::counts::Counts;
+use super::guard::{SymmetryGuard, verified_in_advance};
 use crate::basics::Kind;
 use crate::erased::{AnyRules, AnyWorld, Move};
-use crate::skipped;
+use crate::per_thread::PerThread;
+use crate::scope_summary::ScopeSummary;
 use crate::spec::Spec;
 use crate::world::{Rules, Withheld};
 
@@ -84,7 +86,8 @@ impl fmt::Debug for AnySuccessor {
             write!(f, ", {times} times")?;
         }
         if !lost.is_empty() {
-            write!(f, ", after the loss of {lost:?}")?;
+            let fate = if rules.is_lossless() { "delay" } else { "loss" };
+            write!(f, ", after the {fate} of {lost:?}")?;
         }
         Ok(())
     }
@@ -101,6 +104,40 @@ pub(super) struct Watch {
     /// keeps going for a while and would overwrite its path with a later one.
     violation_found: AtomicBool,
     pub(super) counts: Counts,
+    guard: Option<Arc<SymmetryGuard>>,
+    /// Set after the search. Stateright then reconstructs its paths, and `guard` must not withhold their actions.
+    pub(super) is_finished: AtomicBool,
+}
+
+impl Watch {
+    pub(super) fn guarded_by(guard: Option<Arc<SymmetryGuard>>) -> Self {
+        Self { guard, ..Self::default() }
+    }
+
+    /// Whether the search may expand `world`. Stops it if the guard finds a difference.
+    fn admits(&self, world: &AnyWorld) -> bool {
+        let guard = self.guard.as_ref().filter(|_| !self.is_finished.load(Ordering::Relaxed));
+        if guard.is_some_and(|guard| !guard.admits(world)) {
+            self.stop.store(true, Ordering::Relaxed);
+        }
+        !self.stop.load(Ordering::Relaxed)
+    }
+}
+
+/// The scope summary of a model that the user runs directly. We don't learn when that run ends, so we print each
+/// finding when it first occurs.
+#[derive(Default)]
+struct Findings {
+    printed: Mutex<ScopeSummary>,
+    seen: PerThread<Seen>,
+}
+
+/// What one worker has found.
+#[derive(Default)]
+struct Seen {
+    withheld: Withheld,
+    /// The number of bounds in `withheld`, and whether messages had merged, when this worker last printed.
+    printed: Option<(usize, bool)>,
 }
 
 /// The rules of a world as a [`stateright::Model`].
@@ -117,6 +154,8 @@ pub(super) struct Watch {
 ///
 /// Bound the search by the limits of the rules: `assert_properties` accepts a run that stateright's own timeout or
 /// depth limit cut short. Under symmetry, nodes may change their names from one action of a path to the next.
+///
+/// The model prints the claims that it checks or skips, and each bound when it first withholds an action.
 #[derive(Clone)]
 pub struct StaterightModel {
     rules: Arc<dyn AnyRules>,
@@ -126,6 +165,7 @@ pub struct StaterightModel {
     /// If set, only violations of this property count.
     target: Option<&'static str>,
     watch: Option<Arc<Watch>>,
+    findings: Arc<Findings>,
     /// The shortest violation so far of `"safe"` (at index 0), and then of each property in `named`.
     shortest: Vec<Shortest>,
 }
@@ -172,13 +212,18 @@ fn condition<const ROW: usize, const COLUMN: usize>(model: &StaterightModel, wor
 impl StaterightModel {
     /// A model that is explored up to the first violation. Its one property, `"safe"`, stands for all safety
     /// properties of the rules.
+    ///
+    /// If the spec [claims symmetry](crate::spec::ReductionClaims::is_symmetric), this function explores the world once to
+    /// verify that claim. The model does not use symmetry if the claim is false, or if the world has over 100,000 states.
+    /// A [`WorldCheck`](super::WorldCheck) [on stateright](crate::check::Check::on_stateright) has no such limit.
     #[must_use]
     pub fn new<S: Spec>(rules: Rules<S>) -> Self {
-        Self::of(Arc::new(rules))
+        Self::of(verified_in_advance(Arc::new(rules)))
     }
 
     /// Makes each property of the rules a property of stateright under its own name, `sometimes` properties included.
     /// `"safe"` then stands for safety properties that the spec does not list, or lists after the first 128.
+    /// If the name of a `sometimes` property is taken, stateright knows it as `NAME (2)`, `NAME (3)` and so on.
     ///
     /// A state that violates a property has no successors, but stateright explores all other states unless its
     /// checker is set to `finish_when(HasDiscoveries::AnyFailures)`.
@@ -194,12 +239,19 @@ impl StaterightModel {
                 "stateright tracks {most} properties, and \"{name}\" is not among them: list each `sometimes` before the others"
             );
         }
-        let named: Vec<_> = self.rules.properties().take(most).collect();
+        let named = with_distinct_names(self.rules.properties().take(most).collect());
         Self { shortest: vec![Shortest::none(); named.len() + 1], named, ..self }
     }
 
     pub(super) fn of(rules: Arc<dyn AnyRules>) -> Self {
-        Self { rules, named: Vec::new(), target: None, watch: None, shortest: vec![Shortest::none()] }
+        Self {
+            rules,
+            named: Vec::new(),
+            target: None,
+            watch: None,
+            findings: Arc::default(),
+            shortest: vec![Shortest::none()],
+        }
     }
 
     pub(super) fn targeting(self, property: &'static str) -> Self {
@@ -208,6 +260,29 @@ impl StaterightModel {
 
     pub(super) fn watched(self, watch: &Arc<Watch>) -> Self {
         Self { watch: Some(Arc::clone(watch)), ..self }
+    }
+
+    /// The name under which stateright knows the property at this index, if it is a `sometimes` property.
+    pub(super) fn sometimes_name(&self, index: usize) -> Option<&'static str> {
+        self.named.get(index).filter(|(_, kind)| *kind == Kind::Sometimes).map(|(name, _)| *name)
+    }
+
+    /// Generates the successors in a run that the user has started, and prints any new finding.
+    fn expand_unwatched(&self, world: &AnyWorld, successors: &mut Vec<AnyWorld>) {
+        let mut seen = self.findings.seen.local();
+        self.rules.successors(world, successors, &mut seen.withheld);
+        let findings = Some((seen.withheld.len(), self.rules.has_merged()));
+        if std::mem::replace(&mut seen.printed, findings) != findings {
+            self.print_findings(&seen.withheld);
+        }
+    }
+
+    fn print_findings(&self, withheld: &Withheld) {
+        let checked: &[Kind] =
+            if self.named.is_empty() { &[Kind::Always] } else { &[Kind::Always, Kind::Sometimes] };
+        let mut printed = self.findings.printed.lock().unwrap_or_else(PoisonError::into_inner);
+        let summary = ScopeSummary::of_rules(&*self.rules, checked, withheld);
+        summary.print_new(&mut printed, &|| "the scope of a `StaterightModel`".to_owned());
     }
 
     #[inline(never)]
@@ -246,6 +321,23 @@ impl StaterightModel {
     }
 }
 
+/// Renames each `sometimes` property whose name is taken. Stateright keeps one discovery for each name, so it would
+/// mistake the example of such a property for the example or the violation of the other one.
+fn with_distinct_names(mut named: Vec<(&'static str, Kind)>) -> Vec<(&'static str, Kind)> {
+    let invariants = named.iter().filter(|(_, kind)| *kind != Kind::Sometimes).map(|(name, _)| *name);
+    let mut taken: BTreeSet<_> = invariants.chain([SAFE]).collect();
+    for (name, _) in named.iter_mut().filter(|(_, kind)| *kind == Kind::Sometimes) {
+        let own = *name;
+        let mut number = 1;
+        while !taken.insert(*name) {
+            number += 1;
+            // Stateright needs a `&'static str`, so we leak a few bytes.
+            *name = format!("{own} ({number})").leak();
+        }
+    }
+    named
+}
+
 impl Model for StaterightModel {
     type State = FoundWorld;
     type Action = AnySuccessor;
@@ -266,14 +358,14 @@ impl Model for StaterightModel {
     fn actions(&self, world: &FoundWorld, moves: &mut Vec<AnySuccessor>) {
         let mut successors = Vec::new();
         match &self.watch {
-            Some(watch) if watch.stop.load(Ordering::Relaxed) => return,
+            Some(watch) if !watch.admits(&world.world) => return,
             Some(watch) => {
                 let mut count = watch.counts.local();
                 count.count_expanded(world.depth);
                 self.rules.successors(&world.world, &mut successors, &mut count.withheld);
             }
             None if !self.named.is_empty() && self.rules.violated(&world.world).is_some() => return,
-            None => self.rules.successors(&world.world, &mut successors, &mut Withheld::new()),
+            None => self.expand_unwatched(&world.world, &mut successors),
         }
         let origin = Arc::new((Arc::clone(&self.rules), world.clone()));
         let successor = |(index, next)| {
@@ -288,13 +380,9 @@ impl Model for StaterightModel {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        // If the user runs this model directly, warn about the properties that it cannot check. A run with a
-        // `watch` is part of one of our checks, which prints such warnings itself.
+        // A run with a `watch` is part of one of our checks, which prints its own summary.
         if self.watch.is_none() {
-            skipped::mention(
-                &*self.rules,
-                if self.named.is_empty() { skipped::BY_WALK } else { skipped::BY_SEARCH },
-            );
+            self.print_findings(&Withheld::new());
         }
         let named =
             self.named.iter().zip(CONDITIONS.as_flattened()).map(|((name, kind), condition)| match kind {

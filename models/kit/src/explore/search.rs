@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use super::counts::Counts;
+use super::guard::SymmetryGuard;
 use super::reached::ReachedProperties;
 use super::visited::{BudgetCombinations, Visit, Visited};
 use crate::engine::Progress;
@@ -75,6 +76,7 @@ struct Layers {
 
 pub(super) struct Search<'a> {
     rules: &'a dyn AnyRules,
+    guard: Option<&'a SymmetryGuard>,
     visited: Visited,
     /// Whether the fingerprints in `visited` include the fault counters. That is the case if layers are
     /// turned off or there are too many combinations of counters. All worlds are then in layer 0.
@@ -90,10 +92,11 @@ pub(super) struct Search<'a> {
 
 impl<'a> Search<'a> {
     /// Prepares a search of everything within `rules`.
-    pub(super) fn new(rules: &'a dyn AnyRules) -> Self {
+    pub(super) fn new(rules: &'a dyn AnyRules, guard: Option<&'a SymmetryGuard>) -> Self {
         let ways = if rules.uses_layers() { BudgetCombinations::within_limits(rules.limits()) } else { None };
         let search = Self {
             rules,
+            guard,
             fingerprints_budgets: ways.is_none(),
             visited: Visited::new(ways),
             layers: Mutex::new(Layers { pending: Vec::new(), current: 0, busy_workers: 0 }),
@@ -209,6 +212,9 @@ impl<'a> Search<'a> {
         }
         if self.rules.violated(world).is_some() {
             return self.record_violation(path);
+        }
+        if self.guard.is_some_and(|guard| !guard.admits(world)) {
+            return self.stop();
         }
         self.reached.note(self.rules, world);
         let mut count = self.counts.local();

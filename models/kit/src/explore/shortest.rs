@@ -17,7 +17,7 @@ use crate::world::Action;
 const CRASHLESS_EFFORT: u64 = 8;
 /// The search for a trace without crashes is always allowed at least this many states.
 const CRASHLESS_STATES_MIN: u64 = 20_000;
-const NOT_REPRODUCED: &str = "this trace does not reproduce the violation: the spec claims a symmetry that its nodes lack, or a step is not pure";
+const NOT_REPRODUCED: &str = "this trace does not reproduce the violation: a step or a property is not pure";
 
 /// Given a `path` that ends in a violation, finds the shortest trace that violates the same property. If that
 /// search hits its limits, we minimise `path` instead. If the check has been stopped, we return `path` as it

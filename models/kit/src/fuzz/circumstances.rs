@@ -2,7 +2,7 @@
 //! `cx.choose` in its step, and the `Origin` of a message.
 
 use arbitrary::Unstructured;
-use quorate::machine::{Input, InputOf, Machine, Origin};
+use quorate::machine::{Context, EffectOf, Input, InputOf, Machine, Origin};
 use quorate::time::Time;
 
 use super::events::record;
@@ -12,8 +12,6 @@ use crate::simulate::{Rng, to_u32};
 
 /// How many of the fuzzer's bytes seed the generator for one input.
 const SEED_BYTES: usize = 12;
-/// We generate results for this many calls to `cx.choose` in a step. Later calls return 0.
-const CHOICES: usize = 8;
 /// The longest time between two inputs: over two years.
 const PAUSE_NANOS_MAX: u64 = 1 << 56;
 
@@ -38,11 +36,20 @@ impl Circumstances {
         })
     }
 
-    pub(super) fn choices(&mut self) -> [u32; CHOICES] {
-        if self.0.below(2) == 0 {
-            return [0; CHOICES];
-        }
-        std::array::from_fn(|_| to_u32(self.0.below(1 << u32::BITS)))
+    /// Steps `machine` at the time `now`, and returns its effects. The first choices of the step follow `script`.
+    /// In half of the steps all further choices are 0, and in the others each one is random.
+    pub(super) fn step<M: Machine>(
+        &mut self,
+        machine: &mut M,
+        input: InputOf<M>,
+        now: Time,
+        script: &[u32],
+    ) -> Vec<EffectOf<M>> {
+        let is_random = self.0.below(2) == 1;
+        let random = is_random.then_some(&mut self.0);
+        let mut cx = FuzzedContext::<M> { now, script: script.iter(), random, effects: Vec::new() };
+        machine.step(input, &mut cx);
+        cx.effects
     }
 
     /// Whether an event loop would pass `input` to the machine. A message from another node must first get
@@ -72,5 +79,31 @@ impl Circumstances {
             2..8 => own,
             _ => None,
         }
+    }
+}
+
+/// The `Context` of one fuzzed step.
+struct FuzzedContext<'a, M: Machine> {
+    now: Time,
+    script: std::slice::Iter<'a, u32>,
+    /// Generates the choices after the end of `script`. Without it they are 0.
+    random: Option<&'a mut Rng>,
+    effects: Vec<EffectOf<M>>,
+}
+
+impl<M: Machine> Context<M> for FuzzedContext<'_, M> {
+    fn now(&self) -> Time {
+        self.now
+    }
+
+    fn choose(&mut self, upto: u32) -> u32 {
+        let random = || self.random.as_mut().map_or(0, |rng| to_u32(rng.below(1 << u32::BITS)));
+        let choice = self.script.next().copied().unwrap_or_else(random).checked_rem(upto).unwrap_or(0);
+        record(format_args!("  choose({upto}) returns {choice}"));
+        choice
+    }
+
+    fn emit(&mut self, effect: EffectOf<M>) {
+        self.effects.push(effect);
     }
 }

@@ -41,13 +41,9 @@ pub(super) fn record(event: fmt::Arguments<'_>) {
     });
 }
 
-/// Records the input of a step, with its time and the results of its choices. Choices that are not listed are 0.
-pub(super) fn record_input(input: &dyn fmt::Debug, now: Time, choices: &[u32]) {
-    if choices.iter().all(|choice| *choice == 0) {
-        record(format_args!("at {} ns: {input:?}", now.0));
-    } else {
-        record(format_args!("at {} ns: {input:?}, with the choices {choices:?}", now.0));
-    }
+/// Records the input of a step, with its time.
+pub(super) fn record_input(input: &dyn fmt::Debug, now: Time) {
+    record(format_args!("at {} ns: {input:?}", now.0));
 }
 
 /// Repeats a failed run, and returns its events as further lines.

@@ -7,7 +7,7 @@ use quorate::machine::RecordOf;
 
 use super::Tally;
 use super::events::record;
-use super::start::run_target;
+use super::start::{WITH_DISK, run_target};
 use super::steps::{DiskOrigin, Harness};
 use super::subject::{DiskOf, MachineOf, Subject, recover};
 
@@ -32,14 +32,14 @@ where
     DiskOf<S>: for<'a> Arbitrary<'a>,
     RecordOf<MachineOf<S>>: for<'a> Arbitrary<'a>,
 {
-    run_target::<S, _>(&|| {
+    run_target::<S, _>("fuzz::recovery", WITH_DISK, &|| {
         let mut u = Unstructured::new(bytes);
         let Ok((subject, disk, applied)) = arbitrary_foreign_disk::<S>(&mut u) else { return Ok(None) };
         let disk = visible_to_recovery::<S>(&disk);
         record(format_args!("the disk is replaced by {disk:?}, applied {applied}"));
         let Ok(machine) = recover(&subject, &disk, applied) else { return Ok(None) };
         machine.check_durable_state(&disk)?;
-        Harness::start(&subject, disk, applied, DiskOrigin::Foreign)?.run(&mut u).map(Some)
+        Harness::start(&subject, disk, applied, DiskOrigin::Foreign, &u)?.run(&mut u).map(Some)
     })
 }
 

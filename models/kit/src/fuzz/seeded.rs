@@ -5,14 +5,15 @@ use std::ops::Range;
 use super::trace_file::failure_text;
 use super::vacuity::gap_of_walks;
 use crate::basics::Kind;
+use crate::erased::AnyRules;
 use crate::gaps::remedy;
+use crate::numbers::count;
 use crate::report::Verdict;
-use crate::reservation;
+use crate::scope_summary::ScopeSummary;
 use crate::simulate::{Rng, to_usize};
-use crate::skipped;
 use crate::spec::{Claim, Spec};
 use crate::walk::walk_with_late_faults;
-use crate::world::{COMMON_PROPERTIES, Limits, Rules, World};
+use crate::world::{COMMON_PROPERTIES, Limits, Rules, Withheld, World};
 
 /// What the walks of [`assert_walks_hold`] have reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,8 +27,11 @@ pub struct WalkSummary {
 
 /// Takes one random walk of up to `actions_max` actions for each of `seeds`, and checks the safety properties after each action.
 ///
-/// `limits` can be far wider than in a search. A walk proves nothing about the states that it misses. So this function only prints
-/// and returns how many walks have met each `sometimes`. It also prints each unmet premise, and each `LeadsTo`, as not judged.
+/// `limits` can be far wider than in a search, but the spec's own bounds still apply. The summary that this function prints names
+/// each bound that withheld an action.
+///
+/// A walk proves nothing about the states that it misses. So this function only prints and returns how many walks have met each
+/// `sometimes`. The summary names each unmet premise, and each `LeadsTo`, as not judged.
 ///
 /// With an odd seed, crashes and duplicates begin at a random point of the walk, so that they also meet late states.
 /// Only a search tests that steps are pure.
@@ -46,6 +50,7 @@ pub fn assert_walks_hold<S: Spec>(
     let starts = rules.starts_of_walks();
     let goals: Vec<_> = rules.properties().iter().filter(|it| it.kind == Kind::Sometimes).collect();
     let mut summary = WalkSummary { actions: 0, sometimes: goals.iter().map(|it| (it.name, 0)).collect() };
+    let mut withheld = Withheld::new();
     for seed in seeds.clone() {
         let mut rng = Rng::new(seed, "walk");
         let (origin, start) = starts[to_usize(rng.below(starts.len() as u64))].clone();
@@ -60,8 +65,15 @@ pub fn assert_walks_hold<S: Spec>(
         // we hold back crashes and duplicates until a random point, to let them hit later states too.
         let calm_choices = if seed % 2 == 0 { 0 } else { to_usize(rng.below(actions_max as u64)) };
         let choices = (0..actions_max).map(|_| u16::try_from(rng.below(1 << u16::BITS)).unwrap_or(0));
-        let walk =
-            walk_with_late_faults(&rules, origin, start, choices, calm_choices, |_, _, after| note(after));
+        let walk = walk_with_late_faults(
+            &rules,
+            origin,
+            start,
+            choices,
+            calm_choices,
+            &mut withheld,
+            |_, _, after| note(after),
+        );
         if let Some(property) = walk.violated {
             let remedy = remedy(Verdict::Violated(property)).map(|it| format!("{it}\n")).unwrap_or_default();
             panic!(
@@ -82,26 +94,21 @@ pub fn assert_walks_hold<S: Spec>(
         "VACUOUS: no machine has acted, with the seeds {seeds:?} and {actions_max} actions for each. Raise those, offer a request or \
          set a timer, and raise the limits that are 0"
     );
-    announce(&rules, &summary, seeds.end - seeds.start);
+    print_summary(&rules, &summary, seeds.end - seeds.start, &withheld);
     summary
 }
 
-fn announce<S: Spec>(rules: &Rules<S>, summary: &WalkSummary, walks: u64) {
-    for (name, met) in &summary.sometimes {
-        let reservation = if *met == 0 { "NOT JUDGED: " } else { "" };
-        reservation::announce(&format!(
-            "{reservation}the `sometimes` \"{name}\" was met by {met} of {walks} walks"
-        ));
+fn print_summary(rules: &dyn AnyRules, reached: &WalkSummary, walks: u64, withheld: &Withheld) {
+    let mut summary = ScopeSummary::of_rules(rules, &[Kind::Always], withheld);
+    for (name, met) in &reached.sometimes {
+        let prefix = if *met == 0 { "NOT JUDGED: " } else { "" };
+        let note = format!("{prefix}the `sometimes` \"{name}\" was met by {met} of {walks} walks");
+        summary.qualify((name, Kind::Sometimes), note);
     }
-    for (index, property) in rules.properties().iter().enumerate().skip(COMMON_PROPERTIES.len()) {
+    for (index, (name, kind)) in rules.properties().enumerate().skip(COMMON_PROPERTIES.len()) {
         if rules.is_premise_met(index) == Some(false) {
-            reservation::announce(&format!(
-                "NOT JUDGED: no walk has met the premise of \"{}\"",
-                property.name
-            ));
+            summary.qualify((name, kind), format!("NOT JUDGED: no walk has met the premise of \"{name}\""));
         }
     }
-    for claim in skipped::claims(rules, &[Kind::Eventually]) {
-        reservation::announce(&skipped::text(claim));
-    }
+    summary.print(&format!("holds in {} walks with {} actions in all", count(walks), count(reached.actions)));
 }

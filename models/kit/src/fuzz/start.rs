@@ -9,6 +9,8 @@ use arbitrary::Unstructured;
 
 use super::events::explained;
 use super::subject::{Subject, recover};
+use crate::basics::Bounds;
+use crate::scope_summary::ScopeSummary;
 use crate::simulate::Rng;
 
 /// How many random inputs `check_drawable` tries. If one input in 500 gives a valid configuration, the chance
@@ -16,13 +18,33 @@ use crate::simulate::Rng;
 const PROBES: u64 = 1 << 14;
 const PROBE_BYTES: usize = 512;
 
+const NO_PANIC: &str = "the machine does not panic";
+const INVARIANTS: &str = "the invariants of the subject hold";
+/// What a target checks if it only steps a machine.
+pub(super) const OF_MACHINE: &[&str] = &[NO_PANIC, INVARIANTS];
+/// What a target checks if it also has a disk and crashes.
+pub(super) const WITH_DISK: &[&str] = &[
+    NO_PANIC,
+    INVARIANTS,
+    "recovery restores what was persisted",
+    "each request with a key is answered once",
+];
+
 /// Runs one input of a fuzz target, and adds the list of events to any failure. `run` returns `None` if the
 /// input does not produce a machine. We then check that some other input does.
+///
+/// After the first input that passes, prints the name of the `target` and what it has `checked`.
 pub(super) fn run_target<S: Subject, T: Default>(
+    target: &'static str,
+    checked: &[&'static str],
     run: &dyn Fn() -> Result<Option<T>, String>,
 ) -> Result<T, String> {
     match explained(run)? {
-        Some(reached) => Ok(reached),
+        Some(reached) => {
+            let summary = ScopeSummary::of_invariants(checked, &Bounds::new());
+            summary.print_once(target, type_name::<S>(), &|| "an input holds".to_owned());
+            Ok(reached)
+        }
         None => check_drawable::<S>().map(|()| T::default()),
     }
 }

@@ -3,14 +3,14 @@
 use std::fmt::Debug;
 
 use arbitrary::{Result as Drawn, Unstructured};
-use quorate::machine::{InputOf, Machine, Recorder};
+use quorate::machine::InputOf;
 use quorate::time::Time;
 
 use super::Outcome;
 use super::circumstances::Circumstances;
 use super::decode::{Data, decode_mutated_with};
 use super::events::{record, record_input};
-use super::start::run_target;
+use super::start::{OF_MACHINE, run_target};
 use super::steps::DiskOrigin;
 use super::subject::{MachineOf, Subject, draw_input, recover};
 
@@ -28,7 +28,7 @@ pub fn state<S: Subject>(bytes: &[u8]) -> Outcome
 where
     MachineOf<S>: Data,
 {
-    run_target::<S, _>(&|| {
+    run_target::<S, _>("fuzz::state", OF_MACHINE, &|| {
         let mut u = Unstructured::new(bytes);
         let Ok(subject) = S::arbitrary(&mut u) else { return Ok(None) };
         let rest = u.take_rest();
@@ -52,7 +52,7 @@ where
 /// # Panics
 /// If the machine panics. The message lists the events too.
 pub fn inputs<S: Subject<Machine: Debug>>(bytes: &[u8]) -> Outcome {
-    run_target::<S, _>(&|| {
+    run_target::<S, _>("fuzz::inputs", OF_MACHINE, &|| {
         let mut u = Unstructured::new(bytes);
         let Ok(subject) = S::arbitrary(&mut u) else { return Ok(None) };
         let Ok((machine, now)) = arbitrary_machine(&subject, &mut u) else { return Ok(None) };
@@ -101,9 +101,8 @@ fn feed<S: Subject>(
     let input = draw_input(subject, machine, u)?;
     *now = circumstances.time_after(*now);
     if circumstances.admits(subject, machine, &input) {
-        let choices = circumstances.choices();
-        record_input(&input, *now, &choices);
-        machine.step(input.clone(), &mut Recorder::new(*now, &choices));
+        record_input(&input, *now);
+        circumstances.step(machine, input.clone(), *now, &[]);
     }
     Ok(input)
 }

@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, VecDeque};
 use arbitrary::{Result as Drawn, Unstructured};
 use quorate::durable::Recover;
 use quorate::ledger::{LedgerOf, Output};
-use quorate::machine::{Capabilities, Context, Effect, Input, InputOf, Machine, Recorder};
+use quorate::machine::{Capabilities, Context, Effect, Input, InputOf, Machine};
 use quorate::time::Time;
 
 use super::circumstances::Circumstances;
 use super::events::{self, record_input};
-use super::start::run_target;
+use super::start::{WITH_DISK, run_target};
 use super::subject::{DiskOf, MachineOf, Subject, draw_input, label, recover};
 
 /// At the end of a run, the maximum number of queued inputs and request timeouts that we deliver while
@@ -77,10 +77,10 @@ impl From<Tally> for u64 {
 /// # Panics
 /// If the machine panics: that violates its first guarantee. The message lists the events too.
 pub fn steps<S: Subject>(bytes: &[u8]) -> Result<Tally, String> {
-    run_target::<S, _>(&|| {
+    run_target::<S, _>("fuzz::steps", WITH_DISK, &|| {
         let mut u = Unstructured::new(bytes);
         let Ok((subject, (disk, applied))) = arbitrary_start::<S>(&mut u) else { return Ok(None) };
-        Harness::start(&subject, disk, applied, DiskOrigin::Own)?.run(&mut u).map(Some)
+        Harness::start(&subject, disk, applied, DiskOrigin::Own, &u)?.run(&mut u).map(Some)
     })
 }
 
@@ -92,7 +92,7 @@ fn arbitrary_start<S: Subject>(u: &mut Unstructured<'_>) -> Drawn<(S, (DiskOf<S>
 
 /// The next event.
 enum Event<I> {
-    /// The machine receives an input, at this time and with these random choices.
+    /// The machine receives an input, at this time and with these results of its first two choices.
     Input(I, Time, [u32; 2]),
     /// The machine receives the next input from its own driver.
     Inbox,
@@ -138,16 +138,19 @@ pub(super) struct Harness<'s, S: Subject> {
     inbox: VecDeque<InputOf<S::Machine>>,
     /// For each request key, how many answers are still due. A crash clears it.
     awaited: BTreeMap<S::RequestKey, u64>,
+    /// The circumstances of the current event, which generate the choices of all its steps.
+    circumstances: Circumstances,
     tally: Tally,
 }
 
 impl<'s, S: Subject> Harness<'s, S> {
-    /// Recovers a machine from `disk` and starts it.
+    /// Recovers a machine from `disk` and starts it. `u` has the bytes of the events that follow.
     pub(super) fn start(
         subject: &'s S,
         disk: DiskOf<S>,
         applied: u64,
         disk_origin: DiskOrigin,
+        u: &Unstructured<'_>,
     ) -> Result<Self, String> {
         events::record(format_args!("recovery from {disk:?}, applied {applied}"));
         let machine = recover_checked(subject, &disk, applied)?;
@@ -163,6 +166,7 @@ impl<'s, S: Subject> Harness<'s, S> {
             load_max: usize::MAX,
             inbox: VecDeque::new(),
             awaited: BTreeMap::new(),
+            circumstances: Circumstances::of_next_input(u),
             tally: Tally::default(),
         };
         life.step(Input::Start, &[])?;
@@ -172,10 +176,10 @@ impl<'s, S: Subject> Harness<'s, S> {
     /// Runs until the bytes are used up.
     pub(super) fn run(&mut self, u: &mut Unstructured<'_>) -> Result<Tally, String> {
         while !u.is_empty() {
-            let circumstances = Circumstances::of_next_input(u);
+            self.circumstances = Circumstances::of_next_input(u);
             // Generating an event can fail, for example when the bytes run out. That simply ends the run.
             let Ok(happening) = self.arbitrary_event(u) else { break };
-            self.handle_event(happening, circumstances)?;
+            self.handle_event(happening)?;
         }
         self.finish()?;
         Ok(std::mem::take(&mut self.tally))
@@ -198,15 +202,11 @@ impl<'s, S: Subject> Harness<'s, S> {
         })
     }
 
-    fn handle_event(
-        &mut self,
-        happening: Event<InputOf<S::Machine>>,
-        mut circumstances: Circumstances,
-    ) -> Result<(), String> {
+    fn handle_event(&mut self, happening: Event<InputOf<S::Machine>>) -> Result<(), String> {
         match happening {
             Event::Input(input, now, choices) => {
                 self.now = now;
-                if !circumstances.admits(self.subject, &mut self.machine, &input) {
+                if !self.circumstances.admits(self.subject, &mut self.machine, &input) {
                     // The message was rejected, but `admit_message` takes `&mut self` and may have changed
                     // the machine. So check the machine as we do after a step.
                     self.disk_origin.check(self.subject, &self.machine)?;
@@ -236,14 +236,13 @@ impl<'s, S: Subject> Harness<'s, S> {
     /// Takes one step, and checks the guarantees after it and after each of its records.
     fn step(&mut self, input: InputOf<S::Machine>, choices: &[u32]) -> Result<(), String> {
         self.tally.steps += 1;
-        record_input(&input, self.now, choices);
-        let mut cx = Recorder::new(self.now, choices);
-        self.machine.step(input.clone(), &mut cx);
+        record_input(&input, self.now);
+        let effects = self.circumstances.step(&mut self.machine, input.clone(), self.now, choices);
         let broken = |what: &str| format!("{what}, after {input:?}");
-        if cx.effects.len() > EFFECTS_MAX {
-            return Err(broken(&format!("{} effects of one step", cx.effects.len())));
+        if effects.len() > EFFECTS_MAX {
+            return Err(broken(&format!("{} effects of one step", effects.len())));
         }
-        for effect in cx.effects {
+        for effect in effects {
             if let Effect::Persist(record) = &effect {
                 for change in record.split() {
                     self.emitted.apply(change).map_err(|misfit| broken(&misfit.to_string()))?;

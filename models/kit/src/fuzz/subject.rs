@@ -217,7 +217,7 @@ pub fn disk_of_earlier_run<S: Subject>(subject: &S, u: &mut Unstructured<'_>) ->
     for _ in 0..EARLIER_STEPS_MAX {
         let mut cx = Recorder::new(Time::ZERO, &[]);
         if Circumstances::of_next_input(u).admits(subject, &mut machine, &next) {
-            record_input(&next, Time::ZERO, &[]);
+            record_input(&next, Time::ZERO);
             machine.step(next, &mut cx);
         }
         for effect in cx.effects {

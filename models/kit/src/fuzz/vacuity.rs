@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use crate::basics::{Bounds, Kind};
-use crate::erased::AnyRules;
+use crate::erased::{AnyRules, AnyWorld};
 use crate::gaps::{add_gaps, remedy};
 use crate::report::{Report, Verdict};
 use crate::world::Withheld;
@@ -46,7 +46,19 @@ fn first_gap(rules: &dyn AnyRules, kinds: &[Kind]) -> Option<String> {
 /// The search visited all states, and no machine made progress in any of them.
 pub(super) fn check_active(rules: &dyn AnyRules) -> Result<(), String> {
     let rules = rules.with_empty_caches();
-    let mut queue = VecDeque::from(rules.initial_worlds());
+    // Try the first initial world alone before we build all of them, because there can be thousands.
+    if is_active(&*rules, Vec::from_iter(rules.initial_world(0))) {
+        return Ok(());
+    }
+    let rules = rules.with_empty_caches();
+    if is_active(&*rules, rules.initial_worlds()) {
+        return Ok(());
+    }
+    Err(gap_of_steps(&*rules).unwrap_or_else(|| INACTIVE.to_owned()))
+}
+
+fn is_active(rules: &dyn AnyRules, starts: Vec<AnyWorld>) -> bool {
+    let mut queue = VecDeque::from(starts);
     let mut seen: BTreeSet<_> = queue.iter().map(|world| world.fingerprint()).collect();
     let states_max = seen.len() + STATES_MAX;
     let mut has_moved = false;
@@ -54,7 +66,7 @@ pub(super) fn check_active(rules: &dyn AnyRules) -> Result<(), String> {
         // Give the world the benefit of the doubt if it is too large to search. Also stop at a violation,
         // which hides the states behind it. The fuzzer will report that violation itself.
         if seen.len() > states_max || rules.violated(&world).is_some() {
-            return Ok(());
+            return true;
         }
         let mut successors = Vec::new();
         rules.successors(&world, &mut successors, &mut Withheld::new());
@@ -62,9 +74,9 @@ pub(super) fn check_active(rules: &dyn AnyRules) -> Result<(), String> {
         // then withholds. So we also require that some successor differs from its parent.
         has_moved |= successors.iter().any(|next| next.fingerprint() != world.fingerprint());
         if has_moved && rules.step_facts().has_progress {
-            return Ok(());
+            return true;
         }
         queue.extend(successors.into_iter().filter(|next| seen.insert(next.fingerprint())));
     }
-    Err(gap_of_steps(&*rules).unwrap_or_else(|| INACTIVE.to_owned()))
+    false
 }

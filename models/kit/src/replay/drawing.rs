@@ -31,7 +31,12 @@ pub(super) fn drawing(
         let text = rules.describe(&world, action, &next);
         let turns = header.cycle_from == Some(at);
         let before = at.checked_sub(1).and_then(|before| recorded.trace.actions.get(before));
-        if before.is_some_and(|before| is_same_event(before, action)) && !turns {
+        if let Action::Drop(envelope) = action
+            && rules.is_lossless()
+        {
+            // On such a network the message is only late (see `Rules::action_text`), so it gets no cross.
+            scene.late.extend(scene.in_flight.iter().find(|(flying, _)| flying == envelope).cloned());
+        } else if before.is_some_and(|before| is_same_event(before, action)) && !turns {
             scene.merge_into_last_row(&text, scene.action_text(&world, action));
         } else {
             if turns {
@@ -43,7 +48,7 @@ pub(super) fn drawing(
         for notice in rules.notice_texts(&world, action) {
             scene.extend_last_label(notice);
         }
-        scene.update_messages(&world, action, &next);
+        scene.update_messages(action, &next);
         scene.update_phases(&next);
         world = next;
     }
@@ -79,6 +84,8 @@ struct DrawingBuilder<'a> {
     /// The messages that were neither delivered nor lost, but removed because the spec says that they can no
     /// longer have an effect.
     without_effect: Vec<(AnyEnvelope, usize)>,
+    /// The messages that a search has dropped from a network without losses.
+    late: Vec<(AnyEnvelope, usize)>,
     /// If the trace ends in a cycle that repeats forever, the number of rows before it.
     cycle: Option<usize>,
 }
@@ -88,7 +95,16 @@ impl<'a> DrawingBuilder<'a> {
         let in_flight = world.messages().into_iter().map(|envelope| (envelope, 0)).collect();
         let (rows, phases, without_effect) = (Vec::new(), Vec::new(), Vec::new());
         let current_phases = BTreeMap::new();
-        let mut scene = Self { rules, rows, phases, current_phases, in_flight, without_effect, cycle: None };
+        let mut scene = Self {
+            rules,
+            rows,
+            phases,
+            current_phases,
+            in_flight,
+            without_effect,
+            late: Vec::new(),
+            cycle: None,
+        };
         scene.update_phases(world);
         scene
     }
@@ -158,20 +174,21 @@ impl<'a> DrawingBuilder<'a> {
 
     /// Updates `in_flight` and `without_effect` with the messages that `action`, in the last row, added to
     /// the network or removed from it.
-    fn update_messages(&mut self, before: &AnyWorld, action: &AnyAction, after: &AnyWorld) {
+    fn update_messages(&mut self, action: &AnyAction, after: &AnyWorld) {
         let row = self.rows.len();
-        let taken = match action {
-            Action::Deliver(envelope, _) | Action::Drop(envelope) => Some(envelope),
-            _ => None,
+        if let Action::Deliver(taken, _) | Action::Drop(taken) = action
+            && let Some(at) = self.in_flight.iter().position(|(envelope, _)| envelope == taken)
+        {
+            self.in_flight.remove(at);
+        }
+        // Match the messages one by one, because equal ones may be in flight together.
+        let mut new = after.messages();
+        let is_gone = |(envelope, _): &mut (AnyEnvelope, usize)| {
+            let at = new.iter().position(|flying| flying == envelope);
+            at.map(|at| new.remove(at)).is_none()
         };
-        let before = before.messages();
-        let after = after.messages();
-        let gone =
-            |(envelope, _): &(AnyEnvelope, usize)| !after.contains(envelope) || Some(envelope) == taken;
-        let went: Vec<_> = self.in_flight.extract_if(.., |flying| gone(flying)).collect();
-        self.without_effect.extend(went.into_iter().filter(|(envelope, _)| Some(envelope) != taken));
-        let new = after.iter().filter(|envelope| !before.contains(envelope) || Some(*envelope) == taken);
-        self.in_flight.extend(new.map(|envelope| (envelope.clone(), row)));
+        self.without_effect.extend(self.in_flight.extract_if(.., is_gone));
+        self.in_flight.extend(new.into_iter().map(|envelope| (envelope, row)));
     }
 
     /// Records the phases of the nodes after the last row.
@@ -208,7 +225,8 @@ impl<'a> DrawingBuilder<'a> {
                 text,
             }
         };
-        let flying = self.in_flight.iter().map(|flying| stub(flying, "still in flight at the end"));
+        let flying =
+            self.in_flight.iter().chain(&self.late).map(|flying| stub(flying, "still in flight at the end"));
         let idle = self.without_effect.iter().map(|idle| stub(idle, "without effect, so never delivered"));
         let mut stubs: Vec<_> = flying.chain(idle).collect();
         stubs.sort_by_key(|stub| (stub.sent, stub.from, stub.to));

@@ -269,7 +269,7 @@ impl<S: Spec> Rules<S> {
 
 impl dyn AnyRules {
     /// See [`read`].
-    pub(super) fn read(&self, text: &str) -> Result<RecordedTrace<AnyAction>, TraceError> {
+    pub(crate) fn read(&self, text: &str) -> Result<RecordedTrace<AnyAction>, TraceError> {
         read_with(text, &|line, action| {
             action.try_map(
                 |json| parse_value(line, json, &|json| self.parse_message(json)),

@@ -67,7 +67,7 @@ impl std::error::Error for LassoError {}
 
 impl<S: Spec> Rules<S> {
     /// Verifies that `trace` is a fair run that violates the claim `name`
-    /// ([`Liveness::leads_to`](crate::spec::Liveness::leads_to)). The run repeats the actions from index `from`
+    /// ([`Spec::liveness_properties`]). The run repeats the actions from index `from`
     /// on (counted from 0) for ever. If `from` is the end of the trace, nothing more happens for ever.
     ///
     /// Worlds are compared without symmetry, because fairness distinguishes nodes. If several actions lead from

@@ -69,7 +69,27 @@ impl<S: Spec> Rules<S> {
 
     /// An action in words, in the world before it.
     pub(crate) fn action_text(&self, world: &World<S>, action: &ActionOf<S>) -> String {
-        describe_action(self.spec(), world, action)
+        match action {
+            // Only the reduction "Late losses" (see `world/successors.rs`) drops a message on such a network.
+            Action::Drop(envelope) if self.is_lossless() => {
+                format!("{} (late: it arrives after this trace)", envelope_text(self.spec(), envelope))
+            }
+            _ => describe_action(self.spec(), world, action),
+        }
+    }
+
+    /// Whether `action` sends a message that merges with an equal one, on a network without losses. Any other
+    /// network could have lost that message anyway, so the merge does not mislead the reader of a trace.
+    pub(crate) fn loses_by_merge(&self, world: &World<S>, action: &ActionOf<S>) -> bool {
+        if !self.is_lossless() {
+            return false;
+        }
+        let Ok(Some(transition)) = self.apply_in_place(&mut world.clone(), action) else { return false };
+        let mut network = world.network.clone();
+        if let Action::Deliver(envelope, _) = action {
+            network.remove(envelope);
+        }
+        self.send_all(&mut network, &transition)
     }
 }
 
@@ -115,6 +135,9 @@ impl dyn AnyRules {
         let notices = self.notice_texts(before, action);
         if !notices.is_empty() {
             let _ = write!(line, "  ({})", notices.join("; "));
+        }
+        if self.loses_by_merge(before, action) {
+            line.push_str("  (its message merges with an equal one: see `keeps_equal_messages`)");
         }
         if let Some(property) = after.violated_property() {
             let _ = write!(line, "  (violates \"{property}\")");

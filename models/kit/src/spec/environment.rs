@@ -22,7 +22,7 @@ pub trait Environment<S: Spec> {
     ///
     /// Observers see the events of the prologue, but state predicates are only checked on its last state. The
     /// prologue is cut short after 256 actions, or at an action that is refused. The exploration then begins
-    /// from there, and the check prints a warning.
+    /// from there, and the summary of the check says so.
     fn prologue(&self, world: &World<S>, offered: &[ActionOf<S>]) -> Option<ActionOf<S>> {
         let _ = (world, offered);
         None
@@ -84,8 +84,25 @@ pub trait Environment<S: Spec> {
 
     /// Whether the network can lose messages. Even with `false`, a crash loses the messages that are still
     /// waiting for an fsync. Few real networks are as reliable as `false` assumes.
+    ///
+    /// For a network that delivers every message, also return `true` from [`keeps_equal_messages`](Self::keeps_equal_messages).
     fn loses_messages(&self) -> bool {
         true
+    }
+
+    /// Whether a message stays in flight beside an equal one with the same sender and receiver, so that both can arrive.
+    ///
+    /// By default the two merge into one, which keeps a world with retransmissions small. But a protocol that counts its
+    /// messages then sees a loss, even on a network without losses. The summary of a check says if messages have merged.
+    ///
+    /// With `true`, each copy counts towards [`Limits::in_flight`](crate::world::Limits::in_flight). Set that limit if a timer
+    /// sends again, or the world is infinite. A search then explores every loss at every moment, even with
+    /// [`faults_are_invisible`](super::ReductionClaims::faults_are_invisible).
+    ///
+    /// One merge remains, because real nodes have it too: the [ledger](quorate::ledger) drops a message if the last effect
+    /// that waits for an fsync is an equal message. Number your messages if that must not happen.
+    fn keeps_equal_messages(&self) -> bool {
+        false
     }
 
     /// Whether messages of `from` can reach `to`: `false` across a network partition that lasts as long as the world.
@@ -117,7 +134,7 @@ pub trait Environment<S: Spec> {
     }
 
     /// Whether `timer` may expire on node `id`. Returning `false` bounds the state space, for example to keep
-    /// a node passive so that it only responds to others.
+    /// a node passive so that it only responds to others. Reports list it as the bound `can_expire`.
     fn can_expire(&self, id: NodeId, timer: &TimerOf<S>) -> bool {
         let _ = (id, timer);
         true

@@ -13,13 +13,13 @@ use super::{CoverageClasses, Environment, Liveness, ReductionClaims, Rendering, 
 pub struct Extensions<'a, S: Spec> {
     /// Initial states, bounds on rounds or terms, random choices, partitions, clocks and operator errors.
     pub environment: &'a dyn Environment<S>,
-    /// Symmetry and partial-order reduction. A wrong claim hides bugs: test it with the command `reductions`.
+    /// Symmetry and partial-order reduction. Only symmetry is verified: test other claims with the command `reductions`.
     pub reductions: &'a dyn ReductionClaims<S>,
     /// What traces and drawings show.
     pub rendering: &'a dyn Rendering<S>,
     /// The phases and inputs that checks should reach.
     pub coverage: &'a dyn CoverageClasses<S>,
-    /// What must happen eventually.
+    /// The fairness that liveness properties assume.
     pub liveness: &'a dyn Liveness<S>,
 }
 

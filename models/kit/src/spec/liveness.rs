@@ -6,9 +6,10 @@ use super::{Spec, TimerOf};
 use crate::fairness::{Fairness, LeadsTo};
 use crate::world::ActionOf;
 
-/// Liveness properties ("eventually") of a protocol, which a [`LivenessCheck`](crate::liveness::LivenessCheck) verifies.
+/// The fairness under which a [`LivenessCheck`](crate::liveness::LivenessCheck) verifies the liveness properties of a protocol.
 pub trait Liveness<S: Spec> {
-    /// What must happen eventually.
+    /// Claims that are checked in addition to [`Spec::liveness_properties`]. Prefer that method: the claims here are
+    /// silently skipped unless [`Spec::extensions`] names this trait.
     fn leads_to(&self) -> Vec<LeadsTo<S>> {
         Vec::new()
     }

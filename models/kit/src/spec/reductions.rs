@@ -8,16 +8,24 @@ use crate::node::{Frozen, Node};
 /// What a protocol claims for state-space reduction: symmetry, partial-order reduction, and messages without
 /// effect.
 ///
-/// By default nothing is claimed and every state is explored. A wrong claim hides bugs. The command
-/// `reductions` compares checks with and without each reduction.
+/// By default nothing is claimed and every state is explored. A search verifies the claim of symmetry, but trusts
+/// the others, so a wrong one hides bugs. The command `reductions` compares checks with and without each reduction.
 ///
 /// With [`is_symmetric`](Self::is_symmetric), every method of [`Spec`] and its extensions must treat all nodes
 /// of a kind alike: renaming the nodes in the arguments renames the answer, and changes nothing else.
 /// [`Rules::check_symmetry`](crate::world::Rules::check_symmetry) tests that.
 pub trait ReductionClaims<S: Spec> {
     /// Whether nodes (of one [kind](Self::kind)) are interchangeable, so that worlds that differ only by the
-    /// names of nodes count as one. `false` for nodes with ranks, neighbours or roles by name: symmetry would
-    /// hide worlds. The [origin](quorate::machine::Machine::origin) of a message is not renamed, so it must not depend on a name.
+    /// names of nodes count as one. `false` for nodes with ranks, neighbours or roles by name. The
+    /// [origin](quorate::machine::Machine::origin) of a message is not renamed, so it must not depend on a name.
+    ///
+    /// A search compares each step that it has not seen before with the same step of renamed nodes. If they differ, it starts
+    /// again without the reduction, and its summary says so. It tries all renamings if there are at most 24, and otherwise
+    /// each swap of two nodes.
+    ///
+    /// Properties of states, [`requests`](Spec::requests) and [`check_transition`](Spec::check_transition) read the whole
+    /// world, and are compared only in the states that have a new step. If they treat one node differently, the reduction
+    /// can still hide a bug.
     fn is_symmetric(&self) -> bool {
         false
     }

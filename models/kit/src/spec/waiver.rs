@@ -33,4 +33,7 @@ pub enum Waiver {
     /// states. Raft does that, and so does every machine built on Raft. Such a world cannot show that the
     /// right messages are admitted.
     Admission,
+    /// A search relies on the [claim of symmetry](super::ReductionClaims::is_symmetric) without verifying it. That saves time,
+    /// but a false claim can then hide a bug or report one that does not exist. Use it only if another run verifies the claim.
+    TrustedSymmetry,
 }

@@ -8,9 +8,10 @@ use quorate::time::Time;
 use super::transition::{Cause, Sent, Transition};
 use super::{Action, ActionOf, OBSERVERS_NEVER_PANIC, Refused, Rules, Script, Spent, World, node_index};
 use crate::ghost_state::GhostState;
+use crate::network::Network;
 use crate::node::Frozen;
 use crate::panics::catch_property_panic;
-use crate::spec::{Spec, TimerOf};
+use crate::spec::{MessageOf, Spec, TimerOf};
 
 /// The result of an action.
 pub(crate) struct AppliedAction<S: Spec> {
@@ -191,13 +192,27 @@ impl<S: Spec> Rules<S> {
         if !Arc::ptr_eq(&world.ghost_state, &passage.ghost_state) {
             world.ghost_state = Arc::clone(&passage.ghost_state);
         }
-        for flying in passage.sends() {
-            world.network.insert(Arc::clone(flying));
+        if self.send_all(&mut world.network, &passage) {
+            self.notes.note_merge();
         }
         if let Some(breach) = &passage.breach {
             world.note_breach(breach);
         }
         Ok(passage)
+    }
+
+    /// Puts the messages of `transition` in flight. Returns whether any has merged with an equal message.
+    pub(crate) fn send_all(&self, network: &mut Network<MessageOf<S>>, transition: &Transition<S>) -> bool {
+        let mut has_merged = transition.has_merged();
+        for flying in transition.sends() {
+            // A simulation counts the copies of each message itself, and delivers all but the last as duplicates.
+            if self.keeps_equal_messages && !self.is_simulation {
+                network.insert_copy(Arc::clone(flying));
+            } else {
+                has_merged |= network.insert(Arc::clone(flying));
+            }
+        }
+        has_merged
     }
 
     /// Applies the spec's `canonicalize` to node `id` and the history. It rewrites ever-growing values, such

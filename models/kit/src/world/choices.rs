@@ -61,7 +61,12 @@ impl<S: Spec> Rules<S> {
 
     /// Runs the step on a copy of `node`, and returns the number of alternatives of each choice that it made.
     /// A panic is ignored here, because it is reported when the action is applied.
-    fn choice_ranges(&self, node: &Node<S>, input: &InputOf<S::Machine>, script: &[u32]) -> Vec<u32> {
+    pub(super) fn choice_ranges(
+        &self,
+        node: &Node<S>,
+        input: &InputOf<S::Machine>,
+        script: &[u32],
+    ) -> Vec<u32> {
         let mut node = node.clone();
         let mut ranges = Vec::new();
         let _ = catch_panic(|| node.step(&self.spec, input.clone(), script, &mut ranges));

@@ -1,6 +1,7 @@
 //! Enumerates the actions that are possible in a world.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use quorate::id::NodeId;
 use quorate::machine::{Input, InputOf, Machine as _};
@@ -8,15 +9,18 @@ use quorate::machine::{Input, InputOf, Machine as _};
 use super::choices::{SEARCH_SCRIPTS_MAX, WALK_SCRIPTS_MAX};
 use super::{Action, ActionOf, Rules, Script, World};
 use crate::network::{Envelope, InFlight};
-use crate::node::{Node, PendingInput, PendingInputOf};
+use crate::node::{Frozen, Node, PendingInput, PendingInputOf};
 use crate::panics::catch_panic;
 use crate::spec::{MessageOf, Spec};
+
+/// The number of entries in each generation of `StepCache::restart_scripts`.
+const RESTARTS_CACHED: usize = 256;
 
 /// How many actions each bound withheld.
 pub type Withheld = BTreeMap<&'static str, u64>;
 
 impl<S: Spec> Rules<S> {
-    /// Adds all possible actions in `world`, in a fixed order. Counts those that a budget withholds.
+    /// Adds all possible actions in `world`, in a fixed order. Counts those that a budget or `can_expire` withholds.
     ///
     /// [`apply`](Self::apply) may still refuse an action because of a bound. A step whose choices have more than 65,536 results
     /// yields one action, which violates a property.
@@ -27,8 +31,13 @@ impl<S: Spec> Rules<S> {
     /// The actions that a random walk can pick from. A step with too many choices to enumerate appears once,
     /// with the script [`TOO_WIDE`](super::TOO_WIDE). If the walk picks it, the walk must fill in random
     /// choices.
-    pub(crate) fn actions_of_walk(&self, world: &World<S>, actions: &mut Vec<ActionOf<S>>) {
-        self.add_actions(world, actions, &mut Withheld::new(), true, WALK_SCRIPTS_MAX);
+    pub(crate) fn actions_of_walk(
+        &self,
+        world: &World<S>,
+        actions: &mut Vec<ActionOf<S>>,
+        withheld: &mut Withheld,
+    ) {
+        self.add_actions(world, actions, withheld, true, WALK_SCRIPTS_MAX);
     }
 
     /// Like [`actions`](Self::actions), with or without message losses.
@@ -50,6 +59,7 @@ impl<S: Spec> Rules<S> {
         for (id, node) in world.ids().zip(world.nodes()) {
             for (timer, _) in node.ledger.timers().iter() {
                 if !self.spec.extensions().environment.can_expire(id, &timer) {
+                    count_withheld(withheld, "can_expire");
                     continue;
                 }
                 self.for_each_script(
@@ -146,34 +156,47 @@ impl<S: Spec> Rules<S> {
         &self,
         world: &World<S>,
         id: NodeId,
-        node: &Node<S>,
+        node: &Frozen<S>,
         actions: &mut Vec<ActionOf<S>>,
         withheld: &mut Withheld,
         scripts_max: u32,
     ) {
         let more = self.limits.crashes.is_none_or(|most| world.spent.crashes < most);
         for kept in node.crash_points() {
-            if more {
-                // A crash action includes the `Start` step after recovery, and that step may make choices. To
-                // enumerate them, we need the recovered node.
-                let reborn = if self.spec.extensions().environment.makes_choices() {
-                    self.node_after_crash(id, node, kept)
-                } else {
-                    None
-                };
-                let node = reborn.as_ref().unwrap_or(node);
-                self.for_each_script(
-                    node,
-                    scripts_max,
-                    || Input::Start,
-                    |script| {
-                        actions.push(Action::Crash(id, kept, script));
-                    },
-                );
-            } else {
+            if !more {
                 count_withheld(withheld, "crashes");
+            } else if self.spec.extensions().environment.makes_choices() {
+                for script in self.restart_scripts(id, node, kept, scripts_max).iter() {
+                    actions.push(Action::Crash(id, kept, script.clone()));
+                }
+            } else {
+                actions.push(Action::Crash(id, kept, Script::new()));
             }
         }
+    }
+
+    /// The scripts of the `Start` step after a crash, which is part of the crash action.
+    fn restart_scripts(
+        &self,
+        id: NodeId,
+        node: &Frozen<S>,
+        kept: usize,
+        scripts_max: u32,
+    ) -> Arc<Vec<Script>> {
+        let enumerate = || {
+            let recovered = self.node_after_crash(id, node, kept);
+            let mut scripts = Vec::new();
+            let node = recovered.as_ref().unwrap_or(node);
+            self.for_each_script(node, scripts_max, || Input::Start, |script| scripts.push(script));
+            Arc::new(scripts)
+        };
+        // A walk lists the crashes of all nodes before each action, but the action changes only one node. So
+        // it would spend most of its time here without a cache. The lists of a search can be too long to keep.
+        if scripts_max != WALK_SCRIPTS_MAX {
+            return enumerate();
+        }
+        let key = (node.fingerprint(), kept as u64);
+        self.step_cache.local().restart_scripts.get_or_insert_with(key, RESTARTS_CACHED, enumerate)
     }
 
     /// Adds an action for each operator mistake with which node `id` can be restarted. Adds none, and counts

@@ -6,6 +6,9 @@
 //! Unless the spec has `Waiver::FirstStart`, *further* initial worlds follow. They cover all other choices in
 //! the `Start` steps, and the moment at which the effects of `Start` are still pending, so that a crash can
 //! lose them.
+//!
+//! A trace names its initial world by an *origin*, which is usually an index into that list. Two ranges of large
+//! numbers name worlds that the list may lack: see `PICKED_ORIGINS` and `UNRENAMED_ORIGINS`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +25,6 @@ use super::{Breach, CHOICES_ARE_FEW, Refused, Rules, Script, Spent, TOO_WIDE, Wi
 use crate::ghost_state::GhostState;
 use crate::network::Network;
 use crate::node::{Frozen, Node};
-use crate::reservation::announce_once;
 use crate::spec::{InitialState, Spec, Waiver};
 
 /// The maximum number of actions in a prologue, the scripted actions that run before the search begins
@@ -38,6 +40,11 @@ const SETTLING_LOOPBACKS: usize = 4096;
 const STARTS_MAX: usize = 4096;
 /// If there are more than `STARTS_MAX` combinations, random walks begin in a random sample of this size.
 const DRAWN_STARTS: usize = 256;
+/// The origin `PICKED_ORIGINS + n` is the world that [`Rules::picked_start`] builds from the number `n`. Trace
+/// files contain these origins, so neither the constant nor the meaning of `n` may change.
+const PICKED_ORIGINS: usize = 1 << 29;
+/// The origin `UNRENAMED_ORIGINS + n` is the initial world `n` of the same rules without symmetry reduction.
+pub(crate) const UNRENAMED_ORIGINS: usize = 1 << 30;
 
 /// Which requests and faults a world counts in [`Spent`], starting with those in its prologue.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -80,6 +87,12 @@ impl<S: Spec> Rules<S> {
     /// The initial world with index `origin`. We try the usual worlds first (see the module header), because
     /// the further ones can number in the thousands.
     pub(crate) fn initial_world(&self, origin: usize) -> Option<World<S>> {
+        if let Some(index) = origin.checked_sub(UNRENAMED_ORIGINS) {
+            return self.with_empty_caches().without_symmetry().initial_worlds().into_iter().nth(index);
+        }
+        if let Some(number) = origin.checked_sub(PICKED_ORIGINS) {
+            return self.picked_world(u16::try_from(number).ok()?, self.counting());
+        }
         let usual = self.usual_worlds(self.counting()).into_iter().nth(origin);
         usual.or_else(|| self.initial_worlds().into_iter().nth(origin))
     }
@@ -102,20 +115,58 @@ impl<S: Spec> Rules<S> {
         starts
     }
 
+    /// Whether the first `Start` step of some node makes a choice that worlds explore.
+    pub(crate) fn chooses_at_first_start(&self) -> bool {
+        let environment = self.spec.extensions().environment;
+        if !environment.makes_choices() || self.waives(Waiver::FirstStart) {
+            return false;
+        }
+        for state in environment.initial_states() {
+            for node in self.recovered(state, Counting::All).nodes() {
+                if !self.choice_ranges(node, &Input::Start, &[]).is_empty() {
+                    return true;
+                }
+            }
+        }
+        false
+    }
+
+    /// The initial world of a walk that `number` picks, with its origin. It builds only that world, whereas
+    /// there can be thousands. `None` if a bound withholds this start.
+    pub(crate) fn picked_start(&self, number: u16) -> Option<(usize, World<S>)> {
+        Some((PICKED_ORIGINS + usize::from(number), self.picked_world(number, Counting::All)?))
+    }
+
+    fn picked_world(&self, number: u16, counting: Counting) -> Option<World<S>> {
+        let mut draw = digits_of(number);
+        let leaves_effects_pending = draw(2) == 1;
+        let states = self.spec.extensions().environment.initial_states();
+        let index = draw(u32::try_from(states.len()).ok()?.max(1));
+        let mut started = self.recovered(states.into_iter().nth(index as usize)?, counting);
+        for id in started.ids() {
+            let script = self.drawn_script(started.node(id)?, &Input::Start, &mut draw);
+            self.start(&mut started, id, &script).ok()?;
+        }
+        let (begun, pending) = self.begin(started);
+        Some(pending.filter(|_| leaves_effects_pending).unwrap_or(begun))
+    }
+
+    /// Runs the first `Start` step of node `id` with these choices, and notes a bound that withholds it.
+    fn start(&self, world: &mut World<S>, id: NodeId, script: &Script) -> Result<(), Refused> {
+        let started = self.apply_event(world, id, &Cause::Start, script);
+        if let Err(Refused::Bound(bound)) = started {
+            self.notes.add(format!("NOT JUDGED: a first start of {id}, which exceeds the bound \"{bound}\""));
+        }
+        started.map(drop)
+    }
+
     fn usual_worlds(&self, counting: Counting) -> Vec<World<S>> {
         let mut worlds = Vec::new();
         for origin in self.spec.extensions().environment.initial_states() {
             let mut world = self.recovered(origin, counting);
             for id in world.ids() {
-                // If the `Start` step exceeds one of the spec's bounds, the node stays recovered but
-                // unstarted. Warn the user about that.
-                if let Err(Refused::Bound(bound)) =
-                    self.apply_event(&mut world, id, &Cause::Start, &Script::new())
-                {
-                    announce_once(&format!(
-                        "NOT JUDGED: a first start of {id}, which exceeds the bound \"{bound}\": that node begins unstarted"
-                    ));
-                }
+                // If the `Start` step exceeds one of the spec's bounds, the node stays recovered but unstarted.
+                let _ = self.start(&mut world, id, &Script::new());
             }
             worlds.push(self.canonicalize(self.run_prologue(self.settled(world))));
         }
@@ -125,17 +176,21 @@ impl<S: Spec> Rules<S> {
     fn worlds_of_first_start(&self, recovered: World<S>) -> Vec<World<S>> {
         let mut worlds = Vec::new();
         for started in self.all_starts(recovered) {
-            let settled = self.settled(started.clone());
-            let begun = self.run_prologue(settled.clone());
-            // Also explore from the moment before the effects of `Start` were flushed, unless the prologue
-            // changed the world. A spec with a prologue wants the exploration to begin after it.
-            let is_pending = begun == settled && has_pending_effects(&started);
+            let (begun, pending) = self.begin(started);
             worlds.push(self.canonicalize(begun));
-            if is_pending {
-                worlds.push(self.canonicalize(self.with_canonical_nodes(started)));
-            }
+            worlds.extend(pending.map(|world| self.canonicalize(world)));
         }
         worlds
+    }
+
+    /// The initial worlds that follow from `started`, in which each node has just run its `Start` step.
+    fn begin(&self, started: World<S>) -> (World<S>, Option<World<S>>) {
+        let settled = self.settled(started.clone());
+        let begun = self.run_prologue(settled.clone());
+        // Also explore from the moment before the effects of `Start` were flushed, unless the prologue changed
+        // the world. A spec with a prologue wants the exploration to begin after it.
+        let is_pending = begun == settled && has_pending_effects(&started);
+        (begun, is_pending.then(|| self.with_canonical_nodes(started)))
     }
 
     /// The worlds after all nodes have started, one for each combination of their choices within the bounds.
@@ -160,7 +215,7 @@ impl<S: Spec> Rules<S> {
             for world in std::mem::take(&mut worlds) {
                 for script in &scripts {
                     let mut started = world.clone();
-                    if self.apply_event(&mut started, id, &Cause::Start, script).is_ok() {
+                    if self.start(&mut started, id, script).is_ok() {
                         worlds.push(started);
                     }
                 }
@@ -182,7 +237,7 @@ impl<S: Spec> Rules<S> {
             let mut started = recovered.clone();
             for (id, node) in recovered.ids().zip(recovered.nodes()) {
                 let script = self.drawn_script(node, &Input::Start, &mut |upto| random.rand_range(0..upto));
-                self.apply_event(&mut started, id, &Cause::Start, &script).ok()?;
+                self.start(&mut started, id, &script).ok()?;
             }
             Some(started)
         });
@@ -271,8 +326,25 @@ impl<S: Spec> Rules<S> {
             };
             taken += 1;
         };
-        announce_once(&format!("NOT JUDGED: the end of the prologue, because {obstacle}"));
+        self.notes.add(format!("NOT JUDGED: the end of the prologue, because {obstacle}"));
         world
+    }
+}
+
+/// A `draw` function for choices that reads `number` as digits, each in the base of its choice. So every
+/// combination of choices has a number, as long as there are at most 65,536. Further choices are pseudo-random.
+fn digits_of(number: u16) -> impl FnMut(u32) -> u32 {
+    let mut rest = u32::from(number);
+    let mut capacity = 1 << u16::BITS;
+    let mut random = oorandom::Rand32::new(number.into());
+    move |upto| {
+        if upto > capacity {
+            return random.rand_range(0..upto);
+        }
+        let digit = rest % upto;
+        rest /= upto;
+        capacity /= upto;
+        digit
     }
 }
 

@@ -18,7 +18,8 @@
 //!   covered one. In that case we drop just enough messages to make the action fit, in every combination, and
 //!   apply the action immediately. The action fits in the covered world, so one of these combinations is a
 //!   subset of the messages that the covered world has lost. We never drop the message being delivered, or
-//!   one that the action sends again, because that would free no capacity.
+//!   one that the action sends again, because that would free no capacity. On a network without losses, the
+//!   dropped messages stand for late ones, which arrive only after the end of the trace.
 //! - **No action that only spends a budget.** Such an action leaves nodes, history and requests unchanged and
 //!   sends nothing new, so it leads to a covered world. Examples are a message that its receiver ignores, and
 //!   a crash that loses nothing.

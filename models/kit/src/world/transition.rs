@@ -44,6 +44,8 @@ pub(crate) struct StepCache {
     transitions: Cache<(u64, u64, u64), Result<Shared, Refused>>,
     /// Each [`CachedStep`], by the fingerprints of the node and of the cause.
     steps: Cache<(u64, u64), Result<Shared, Refused>>,
+    /// The scripts of the `Start` step after a crash, by the fingerprint of the node and the crash point.
+    pub(super) restart_scripts: Cache<(u64, u64), Arc<Vec<Script>>>,
     pub(super) interner: Interner,
     pub(super) tally: CoverageCounter,
 }
@@ -138,6 +140,8 @@ struct CachedStep<S: Spec> {
     /// Whether `admit_message` rejected the message. The machine is then not stepped, and `Spec::observe` is
     /// not called.
     is_dropped: bool,
+    /// See `StepOutcome::has_merged`.
+    has_merged: bool,
     /// A violation that cut the action short after its last phase, such as a panic or a failed recovery.
     breach: Option<Breach>,
     /// The timer that caused this step, if any. On a cache hit we compare it with the actual cause, to detect
@@ -177,6 +181,11 @@ impl<S: Spec> Transition<S> {
         last.is_some_and(|stage| stage.outputs.iter().any(|output| matches!(output, Output::Send { .. })))
     }
 
+    /// Whether a message has merged with an equal one before it could leave the node.
+    pub(crate) fn has_merged(&self) -> bool {
+        self.step.has_merged
+    }
+
     /// Whether recovery refused a wrong start.
     pub(crate) fn is_refused_start(&self) -> bool {
         self.step.refused
@@ -203,7 +212,7 @@ impl<S: Spec> Rules<S> {
         cause: &Cause<'_, S>,
         script: &Script,
     ) -> Outcome<Transition<S>> {
-        let StepCache { transitions, steps, interner, tally } = &mut *self.step_cache.local();
+        let StepCache { transitions, steps, interner, tally, .. } = &mut *self.step_cache.local();
         let passed = if self.is_simulation {
             let course = self.compute_step(id, before, cause, script, None, tally);
             course.map(|course| Arc::new(self.observe_step(id, before, past, cause, course, tally)))
@@ -254,6 +263,7 @@ impl<S: Spec> Rules<S> {
             counter_ids: CounterIds::new(),
             refused: false,
             is_dropped: false,
+            has_merged: false,
             breach: None,
             timer: cause.timer(),
             request: cause.request().filter(|_| !self.is_simulation).cloned(),
@@ -485,6 +495,7 @@ impl<S: Spec> StepRunner<'_, S> {
         self.facts.has_read_clock |= stepped.has_read_clock.get();
         self.facts.has_moved_clock |= node.now != Time::ZERO;
         self.facts.has_progress |= stepped.has_effect;
+        self.step.has_merged |= stepped.has_merged;
         let broken = broken.or_else(|| node.check_durable_state(spec).err());
         self.release_outputs(node, Records::<S>::new(), broken);
         if let Some(stage) = self.step.phases.last_mut() {

@@ -46,7 +46,7 @@ pub(super) fn markdown(results: &Results<'_>) -> String {
             "| {}/{} | {} | {} | {} | {} | {} | {} |",
             report.protocol,
             report.name,
-            inline(&report.with_reservation(Verdict::of(report).text())),
+            inline(&Verdict::of(report).text()),
             count(report.unique),
             count(report.states),
             report.depth,
@@ -55,6 +55,12 @@ pub(super) fn markdown(results: &Results<'_>) -> String {
         );
     }
     out.push('\n');
+    for (protocol, lines) in results.scopes.iter().filter(|(_, lines)| !lines.is_empty()) {
+        let _ = writeln!(out, "- the scope of {protocol}");
+        for line in lines {
+            let _ = writeln!(out, "  - {}", inline(line));
+        }
+    }
     for (protocol, reports) in by_protocol(reports) {
         let coverage = merged_coverage(&reports);
         if coverage.has_vocabulary() {

@@ -5,7 +5,7 @@ use maud::{DOCTYPE, Markup, PreEscaped, html};
 use crate::check::{Check, Kind, PropertyReport, Report};
 
 use super::super::VIOLATED;
-use super::super::summary::{by_protocol, distinct_properties, kind_name};
+use super::super::summary::{by_protocol, distinct_properties};
 use super::super::table::{bounds, bytes, count, count_noun, rate, seconds, short_count};
 use super::super::verdict::{PropertyStatus, Verdict, has_ended};
 use super::{Results, counterexamples, coverage_grid, json_reports, plot};
@@ -30,6 +30,7 @@ pub(super) fn page(results: &Results<'_>) -> String {
                 h1 { (protocols.join(", ")) }
                 p.lead { (badge(reports)) " " (headline(reports)) }
                 nav {
+                    a href="#scope" { "scope" }
                     a href="#worlds" { "worlds" }
                     a href="#properties" { "properties" }
                     a href="#coverage" { "coverage" }
@@ -39,6 +40,7 @@ pub(super) fn page(results: &Results<'_>) -> String {
                 }
                 (tiles(reports))
                 (counterexamples::section(results))
+                (scope(results))
                 (worlds(results))
                 (properties(reports))
                 (coverage_grid::section(reports))
@@ -104,6 +106,17 @@ fn tiles(reports: &[Report]) -> Markup {
     }
 }
 
+fn scope(results: &Results<'_>) -> Markup {
+    html! {
+        h2 #scope { "Scope" }
+        p.legend { "What the passing worlds of each protocol have checked, and what has limited them." }
+        @for (protocol, lines) in &results.scopes {
+            h3 { (protocol) }
+            ul { @for line in lines { li { (line) } } }
+        }
+    }
+}
+
 fn worlds(results: &Results<'_>) -> Markup {
     html! {
         h2 #worlds { "Worlds" }
@@ -156,7 +169,6 @@ fn verdict(report: &Report) -> Markup {
     html! {
         span class=(class) { (verdict.json_name().replace('_', " ")) }
         @if let Some(violated) = verdict.failed_property() { br; (violated) }
-        @if let Some(reservation) = report.reservation() { br; (reservation) }
     }
 }
 
@@ -171,7 +183,7 @@ fn properties(reports: &[Report]) -> Markup {
                 thead { tr { th {} th {} @for report in &reports { th.turned { span { (report.name) } } } } }
                 tbody { @for (name, kind) in distinct_properties(&reports) {
                     tr {
-                        th.row { (name) } td.dim { (kind_name(kind)) }
+                        th.row { (name) } td.dim { (kind.name()) }
                         @for report in &reports { (cell(name, kind, report)) }
                     }
                 } }
