@@ -29,6 +29,11 @@ impl Name {
     fn from_row(row: &Row<'_>, column: &str) -> rusqlite::Result<Self> {
         Ok(Self::new(&row.get::<_, String>(column)?))
     }
+
+    /// The check is a query of `pragma_foreign_key_check`. A table or view of that name takes its place.
+    fn may_hide_pragma(&self) -> bool {
+        self.0.starts_with("pragma_")
+    }
 }
 
 /// The tables that are known to have no orphans when a migration begins, each with its parent tables.
@@ -69,9 +74,11 @@ pub(crate) struct Effects {
     /// The tables that were written or dropped, gained a foreign key, or lost an index. A foreign key needs a
     /// unique index on its parent, and the check fails without one.
     changed: BTreeSet<Name>,
-    /// Whether an `ALTER TABLE` did anything other than add a column. A rename also rewrites the keys of
-    /// other tables, so we then check all of them.
-    has_restructured: bool,
+    /// The tables that gained an index, for [`inspect_new_indices`](Self::inspect_new_indices).
+    indexed: BTreeSet<Name>,
+    /// Whether the migration did something whose effects we do not track, so that we must check all tables.
+    /// For example, a rename also rewrites the keys of other tables.
+    has_unknown_effect: bool,
     /// The table of the `ALTER TABLE` that was just compiled.
     altering: Option<Name>,
     pub(crate) has_dropped_virtual_table: bool,
@@ -86,9 +93,35 @@ impl Effects {
             | AuthAction::DropTable { table_name }
             | AuthAction::DropIndex { table_name, .. } => _ = self.changed.insert(Name::new(table_name)),
             AuthAction::AlterTable { table_name, .. } => self.altering = Some(Name::new(table_name)),
-            AuthAction::DropVtable { .. } => self.has_dropped_virtual_table = true,
-            _ => {}
+            AuthAction::CreateIndex { table_name, .. } => _ = self.indexed.insert(Name::new(table_name)),
+            // A new table is not in `CleanTables`, and neither is a table that refers to a missing one.
+            AuthAction::CreateTable { table_name: name } | AuthAction::CreateView { view_name: name }
+                if !Name::new(name).may_hide_pragma() => {}
+            // These change nothing that the check reads. `Reindex` is part of `CREATE INDEX`. The guards
+            // refuse the application's pragmas, so `Pragma` is one of ours or SQLite's, which only read.
+            AuthAction::Select
+            | AuthAction::Read { .. }
+            | AuthAction::Function { .. }
+            | AuthAction::Recursive
+            | AuthAction::Pragma { .. }
+            | AuthAction::Reindex { .. }
+            | AuthAction::CreateTrigger { .. }
+            | AuthAction::DropTrigger { .. }
+            | AuthAction::DropView { .. } => {}
+            _ => self.has_unknown_effect = true,
         }
+        self.has_dropped_virtual_table |= matches!(action, AuthAction::DropVtable { .. });
+    }
+
+    /// Call this after the migration. The check may now look up parents in a new index, which gives the same
+    /// result as the previous index only if the new one is plain.
+    pub(crate) fn inspect_new_indices(&mut self, connection: &Connection) -> rusqlite::Result<()> {
+        for table in &self.indexed {
+            if if_readable(enforcement::has_plain_indices(connection, table))? != Some(true) {
+                self.changed.insert(table.clone());
+            }
+        }
+        Ok(())
     }
 
     /// Returns the table of the statement that was just compiled, if that is an `ALTER TABLE`.
@@ -100,21 +133,21 @@ impl Effects {
     /// the table before and after it.
     pub(crate) fn note_alteration(&mut self, table: &str, before: Option<Shape>, after: Option<Shape>) {
         let Some((before, after)) = before.zip(after) else {
-            self.has_restructured = true;
+            self.has_unknown_effect = true;
             return;
         };
-        self.has_restructured |= after.columns != before.columns + 1;
+        self.has_unknown_effect |= after.columns != before.columns + 1;
         if after.key_columns != before.key_columns {
             self.changed.insert(Name::new(table));
         }
     }
 
     fn may_have_changed(&self, table: &Name) -> bool {
-        self.has_restructured || self.changed.contains(table)
+        self.has_unknown_effect || self.changed.contains(table)
     }
 }
 
-/// How many columns a table has in all, and in its foreign keys. Both are 0 if it does not exist.
+/// How many columns a table has in all, and in its foreign keys.
 #[derive(Clone, Copy)]
 pub(crate) struct Shape {
     columns: usize,
@@ -122,7 +155,12 @@ pub(crate) struct Shape {
 }
 
 impl Shape {
+    /// Returns `None` if `table` does not exist, as after a rename, or cannot be inspected.
     pub(crate) fn read(connection: &Connection, table: &str) -> rusqlite::Result<Option<Self>> {
+        // Without such a table, the pragmas would describe a built-in virtual table, such as `json_each`.
+        if !connection.table_exists(None, table)? {
+            return Ok(None);
+        }
         let count = |pragma| pragma_rows(connection, pragma, table, |_| Ok(())).map(|rows| rows.len());
         let columns = if_readable(count("table_xinfo"))?;
         let key_columns = if_readable(count("foreign_key_list"))?;

@@ -103,12 +103,18 @@
 //! updating a whole table takes little memory, but free disk space of twice the table's size: once for that
 //! file, and once for the WAL. A node that runs out of space or file descriptors during a command stops.
 //!
+//! Each query through the [`Pool`] may need twice the size of the rows that it sorts. Allow that much space
+//! for each concurrent query, or the queries can fill the volume, and writes then get `DiskFull`.
+//!
 //! On Unix the files are in the node's `quorate.state`, so the root file system may be read-only. **SQLite
 //! has only one such directory per process.** The first node sets it, with the deprecated `PRAGMA
 //! temp_store_directory`. Your other SQLite connections and other nodes in the process then put their
 //! temporary files on that node's volume too. To choose the directory yourself, set the environment variable
 //! `SQLITE_TMPDIR`, or run that pragma before you start a node. On Windows the files are in the user's
 //! temporary directory.
+//!
+//! Set `SQLITE_TMPDIR` if a process runs several nodes and cannot write to `/tmp`. Otherwise, deleting the
+//! first node's directory leaves the other nodes without a directory for temporary files.
 //!
 //! If a node cannot create a temporary file when it opens its database, it uses memory instead.
 

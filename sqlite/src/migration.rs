@@ -29,16 +29,17 @@ impl Sql<'_> {
     /// neither it nor a table that it refers to. A new index, or a new column without a key, does not count
     /// as a change.
     ///
-    /// All tables are checked in the first migration, with a [`Predecessor`](crate::Predecessor), and after
-    /// any `ALTER TABLE` other than `ADD COLUMN`. They are also all checked if the schema has one of the
-    /// following, because we then cannot rule out that SQLite has let an ordinary command violate a foreign
-    /// key:
+    /// All tables are checked in the first migration, with a [`Predecessor`](crate::Predecessor), after any
+    /// `ALTER TABLE` other than `ADD COLUMN`, and after a virtual table is created or dropped. They are also
+    /// all checked if the schema has one of the following, because we then cannot rule out that SQLite has
+    /// let an ordinary command violate a foreign key:
     ///
     /// - A key whose column has another type affinity than the parent column. An untyped column may refer to
     ///   an `INTEGER PRIMARY KEY`, though.
     /// - A key on a `REAL`, `ANY` or generated column, or a parent key with a collation.
-    /// - An `ON DELETE` action or a `BEFORE` trigger that can lead back to the table where it began. An
-    ///   example is a table that refers to itself with `ON DELETE CASCADE`.
+    /// - An `ON DELETE` action or a `BEFORE` trigger whose writes can lead back to the table where it
+    ///   began. Examples are a table that refers to itself with `ON DELETE CASCADE` or `SET NULL`, and a
+    ///   child table with such an action and a trigger that updates a counter in its parent.
     ///
     /// # Errors
     /// As [`execute`](Self::execute). Also if an earlier number is missing, or if this one has run with another text. Each error
@@ -78,10 +79,11 @@ impl Sql<'_> {
             executed
         });
         // Take the effects even after an error, or they would count for the next migration.
-        let effects = guards.with_effects(take);
+        let mut effects = guards.with_effects(take);
         executed?;
         self.has_dropped_virtual_table |= effects.has_dropped_virtual_table;
         connection.flush_prepared_statement_cache();
+        self.judged(|| effects.inspect_new_indices(connection))?;
         for table in self.judged(|| tables(connection))? {
             if !clean.is_still_clean(&table, &effects) {
                 self.check_foreign_keys(&table)?;

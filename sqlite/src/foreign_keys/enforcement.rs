@@ -23,6 +23,10 @@ use crate::guards::tokens;
 /// the environment of a build can select the system's library instead.
 const MIN_SQLITE_VERSION: i32 = 3_055_000;
 const QUOTES: [char; 3] = ['"', '\'', '`'];
+/// FTS5 and R-tree name their internal tables `<virtual table>_<suffix>`. The guards refuse other modules
+/// that store data.
+const INTERNAL_SUFFIXES: [&str; 8] =
+    ["config", "content", "data", "docsize", "idx", "node", "parent", "rowid"];
 
 /// `keys` has every ordinary table, with the columns of its foreign keys.
 pub(super) fn is_exact(
@@ -33,9 +37,15 @@ pub(super) fn is_exact(
         return Ok(false);
     }
     let virtual_tables = virtual_tables(connection)?;
+    if virtual_tables.iter().any(Name::may_hide_pragma) {
+        return Ok(false);
+    }
     // A virtual table writes its internal tables through statements of its own, which we do not see.
-    let is_internal =
-        |table: &Name| virtual_tables.iter().any(|it| table.0.starts_with(&format!("{}_", it.0)));
+    let is_internal = |table: &Name| {
+        table.0.rsplit_once('_').is_some_and(|(owner, suffix)| {
+            INTERNAL_SUFFIXES.contains(&suffix) && virtual_tables.contains(&Name::new(owner))
+        })
+    };
     let mut writes = Writes::default();
     for (table, columns) in keys {
         for key in columns {
@@ -51,10 +61,10 @@ pub(super) fn is_exact(
     }
     for (table, text) in triggers(connection)? {
         let words: Vec<_> = tokens(&text).collect();
-        // SQLite stores the text as `CREATE TRIGGER name AFTER ...`. Any word of the body may name a table.
+        // SQLite stores the text as `CREATE TRIGGER name AFTER ...`.
         let is_early = words.get(3) != Some(&"after");
-        for word in words.iter().skip_while(|word| **word != "begin") {
-            writes.add(&table, unquoted(word), is_early);
+        for target in words.windows(4).filter_map(write_target) {
+            writes.add(&table, target, is_early);
         }
     }
     // `tokens` splits a name that contains a quote, so we would miss a trigger's write to such a table.
@@ -162,6 +172,10 @@ fn unique_indices(connection: &Connection, table: &Name) -> rusqlite::Result<Vec
     Ok(indices.into_iter().flatten().collect())
 }
 
+pub(super) fn has_plain_indices(connection: &Connection, table: &Name) -> rusqlite::Result<bool> {
+    Ok(unique_indices(connection, table)?.iter().all(UniqueIndex::is_plain))
+}
+
 /// The writes that a write to each table can cause, through triggers and the actions of foreign keys.
 #[derive(Default)]
 struct Writes {
@@ -203,6 +217,18 @@ fn triggers(connection: &Connection) -> rusqlite::Result<Vec<(Name, String)>> {
     let mut query =
         connection.prepare("SELECT tbl_name, lower(sql) FROM sqlite_schema WHERE type = 'trigger'")?;
     query.query_map([], |row| Ok((Name::from_row(row, "tbl_name")?, row.get(1)?)))?.collect()
+}
+
+/// Returns the last of four `words` of a trigger, if it is the table of an `INSERT`, `REPLACE`, `UPDATE` or
+/// `DELETE`. SQLite allows no schema name there. A keyword may match too, as in `DO UPDATE SET`, which at
+/// worst makes us check all tables.
+fn write_target(words: &[&str]) -> Option<Name> {
+    match words {
+        [.., "into" | "update", table] | [.., "delete", "from", table] | ["update", "or", _, table] => {
+            Some(unquoted(table))
+        }
+        _ => None,
+    }
 }
 
 fn unquoted(word: &str) -> Name {

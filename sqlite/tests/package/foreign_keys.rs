@@ -38,7 +38,9 @@ fn a_migration_does_not_check_tables_that_it_cannot_affect() {
         HARMLESS,
         "CREATE TABLE review (author REFERENCES author); INSERT INTO review VALUES (1)",
         "ALTER TABLE book ADD year DEFAULT 0; ALTER TABLE author ADD born",
-        "CREATE INDEX by_year ON book (year)",
+        "CREATE INDEX by_year ON book (year); CREATE UNIQUE INDEX by_birth ON author (born, name)",
+        "CREATE VIEW titles AS SELECT * FROM book; DROP VIEW titles",
+        "CREATE TRIGGER noop AFTER INSERT ON book BEGIN SELECT 1; END; DROP TRIGGER noop",
         "ALTER TABLE unrelated ADD w; UPDATE unrelated SET w = (SELECT count(*) FROM book)",
         "DROP TABLE review",
     ];
@@ -59,6 +61,7 @@ fn every_way_for_a_migration_to_break_a_key_is_refused() {
         ("INSERT INTO other VALUES ('purge')", "a row of Book"),
         ("DROP TABLE author", "that table is missing"),
         ("DROP INDEX by_name", "foreign key mismatch"),
+        ("CREATE VIEW Pragma_foreign_key_check AS SELECT 1", "is not a function"),
         ("CREATE TABLE new (v REFERENCES other (v))", "foreign key mismatch"),
         ("CREATE TABLE new (v REFERENCES author); INSERT INTO new VALUES (9)", "a row of new"),
         ("ALTER TABLE book ADD seller REFERENCES author DEFAULT 9", "a row of Book"),
@@ -71,6 +74,75 @@ fn every_way_for_a_migration_to_break_a_key_is_refused() {
         let response = fixture.migrate(2, text);
         assert!(response.as_ref().is_err_and(|it| it.to_string().contains(reason)), "{text}: {response:?}");
     }
+}
+
+/// Whether `migration` checks `book`, if the database has `addition` as well as `SCHEMA`.
+fn checks_book(addition: &str, migration: &str) -> bool {
+    let mut fixture = Fixture::new(&format!("{SCHEMA}; {addition}"));
+    plant_orphan(&fixture.directory.path().join("sqlite.db"));
+    let response = fixture.migrate(2, migration);
+    response.inspect_err(|it| assert!(it.to_string().contains("a row of Book"), "{it}")).is_err()
+}
+
+#[test]
+fn an_action_that_is_not_known_to_be_harmless_checks_every_table() {
+    assert!(checks_book("", "CREATE VIRTUAL TABLE box USING rtree (id, low, high)"));
+    assert!(checks_book("", "CREATE TABLE pragma_mine (v)"));
+}
+
+#[test]
+fn a_new_index_that_repeats_a_column_checks_the_children() {
+    let mut fixture = Fixture::new(
+        "CREATE TABLE p (a INT, b INT, UNIQUE (a, b)); INSERT INTO p VALUES (1, 2);
+         CREATE TABLE c (a INT, b INT, FOREIGN KEY (a, b) REFERENCES p (a, b));
+         INSERT INTO c VALUES (9, NULL)",
+    );
+    let response = fixture.migrate(2, "CREATE UNIQUE INDEX i ON p (a, a)");
+    assert!(response.unwrap_err().to_string().contains("a row of c"));
+}
+
+#[test]
+fn renaming_a_table_that_hides_a_built_in_one_checks_every_table() {
+    // The built-in `json_each` has ten columns, so the first rename looks like the addition of a column.
+    let columns = "(a, b, c, d, e, f, g, h, i)";
+    assert!(checks_book(&format!("CREATE TABLE json_each {columns}"), "ALTER TABLE json_each RENAME TO t"));
+    assert!(checks_book(&format!("CREATE TABLE t {columns}"), "ALTER TABLE t RENAME TO json_each"));
+}
+
+#[test]
+fn a_virtual_table_that_hides_the_check_is_not_trusted() {
+    let mut fixture = Fixture::new(&format!("{SCHEMA}; CREATE VIRTUAL TABLE t USING fts5 (parent)"));
+    fixture.migrate(2, "ALTER TABLE t RENAME TO pragma_foreign_key_check").unwrap();
+    // The check now searches that table for the name of the table to check.
+    fixture.apply(careless(&["INSERT INTO pragma_foreign_key_check VALUES ('book')"])).unwrap();
+    assert!(fixture.migrate(3, HARMLESS).unwrap_err().to_string().contains("a row of Book"));
+}
+
+#[test]
+fn only_the_tables_that_a_trigger_writes_can_form_a_cycle() {
+    for (body, is_cycle) in [
+        ("INSERT INTO search VALUES (old.author)", false),
+        ("INSERT INTO search SELECT name FROM author", false),
+        ("UPDATE search SET editor = 'author' FROM author", false),
+        ("INSERT OR IGNORE INTO Author VALUES (2, 'bob')", true),
+        ("SELECT 1; REPLACE INTO [author] VALUES (2, 'bob')", true),
+        ("UPDATE /* all */ 'author' SET name = NULL", true),
+        ("UPDATE OR REPLACE `author` SET name = NULL", true),
+        ("DELETE FROM\"author\"", true),
+        ("INSERT INTO other VALUES ('purge')", true),
+    ] {
+        let trigger = format!("CREATE TRIGGER t AFTER DELETE ON book BEGIN {body}; END");
+        assert_eq!(checks_book(&trigger, HARMLESS), is_cycle, "{body}");
+    }
+}
+
+#[test]
+fn only_the_internal_tables_of_a_virtual_table_are_distrusted_as_parents() {
+    let history = "CREATE TABLE search_history (id INTEGER PRIMARY KEY)";
+    assert!(!checks_book(&format!("{history}; CREATE TABLE c (k INT REFERENCES search_history)"), HARMLESS));
+    assert!(checks_book("CREATE TABLE c (k INT REFERENCES search_docsize)", HARMLESS));
+    let rtree = "CREATE VIRTUAL TABLE my_box USING rtree (id, low, high)";
+    assert!(checks_book(&format!("{rtree}; CREATE TABLE c (k INT REFERENCES my_box_rowid)"), HARMLESS));
 }
 
 /// Schemas in which SQLite lets the given statements leave an orphan in `c`, although foreign keys are on.
@@ -93,6 +165,10 @@ const LEAKS: &[(&str, &[&str])] = &[
             "INSERT INTO c VALUES (2, 1, 'b')",
             "UPDATE OR REPLACE c SET u = 'a' WHERE id = 2",
         ],
+    ),
+    (
+        "CREATE TABLE c (id INTEGER PRIMARY KEY, up REFERENCES c ON DELETE SET NULL, u UNIQUE)",
+        &["INSERT INTO c VALUES (1, 1, 'a'), (2, 1, 'b')", "UPDATE OR REPLACE c SET u = 'a' WHERE id = 2"],
     ),
 ];
 
