@@ -6,7 +6,7 @@ use quorate::Run as Bytes;
 use quorate::durable::{Identity, Image, Recover};
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::internal::replicated::{Condition, Vitals, Watch};
-use quorate::machine::Input;
+use quorate::machine::{Effect, Input};
 use quorate::on_raft::{self, ChangeOf, ClientRequest, GroupClient, Managed, Message, Request, Timer};
 use quorate::raft::{self, ChangeError, MemberChange, Refusal, Status};
 use quorate::time::Time;
@@ -254,18 +254,18 @@ impl Group {
                 38 => self.restart(node),
                 39 if retired.is_none() => {
                     retired = Some(node);
-                    self.request(node, Request::Retire);
+                    self.request_behind_writes(node, Request::Retire);
                 }
                 // A new address puts a membership entry between the records, and changes no majority.
                 40 | 41 => {
                     let address = vec![self.dice.pick(&[1, 2, 3])].into();
                     let changes = vec![MemberChange::Move { node, address }];
                     let leader = self.leader().unwrap_or(node);
-                    self.request(leader, Request::ChangeMembers { id: ORDER, changes });
+                    self.request_behind_writes(leader, Request::ChangeMembers { id: ORDER, changes });
                 }
                 _ => {
                     let to = self.dice.pick(&self.nodes());
-                    self.request(node, Request::TransferLeadership { id: ORDER, to });
+                    self.request_behind_writes(node, Request::TransferLeadership { id: ORDER, to });
                 }
             }
         }
@@ -332,6 +332,23 @@ impl Group {
         assert!(has_arrived, "expected {notice:?} at {node}, in {:?}", self.notices);
     }
 
+    /// An operator's request arrives behind some writes, before the disk of `node` has stored any of them. A
+    /// leader is then still gathering their records, so an entry that the request appends may overtake them.
+    fn request_behind_writes(&mut self, node: NodeId, request: Request<Order>) {
+        let now = self.now;
+        for _ in 0..=self.dice.index(self.limits.steps) {
+            let order = self.new_order(node, Task::Write { lines: vec![line(20)], adds_work: false });
+            self.process(node).step(Input::Request(Request::Inner(order)), now);
+            // A write during a transfer stops the machine. `on_notice` takes that notice as the end of all
+            // pending orders, so no later order may be pending when it arrives.
+            let stops = |it: &_| matches!(it, Effect::Notify { notice: Notice::LeadershipLost { .. }, .. });
+            if self.process(node).context.pending.iter().any(stops) {
+                break;
+            }
+        }
+        self.request(node, request);
+    }
+
     fn transfer(&mut self, leader: NodeId) {
         let refused = |error| Notice::Refused { id: OTHER_ORDER, reason: Refusal::MemberChange(error) };
         let add = MemberChange::Add { node: MACHINE, store: raft::StoreId(1), address: Bytes::EMPTY };
@@ -346,7 +363,7 @@ impl Group {
             );
             self.notices.clear();
         }
-        self.request(leader, Request::TransferLeadership { id: ORDER, to });
+        self.request_behind_writes(leader, Request::TransferLeadership { id: ORDER, to });
         self.request(leader, Request::TransferLeadership { id: OTHER_ORDER, to });
         self.expect_notice(leader, &refused(ChangeError::InProgress));
         self.expect_notice(leader, &Notice::Done { id: ORDER });
@@ -373,16 +390,10 @@ impl Group {
             assert!(self.wait_until(20 * SECOND, &has_successor), "the majority elects a leader");
             leader = self.rest();
         }
-        // The disk of the leader is busy, so the members overtake the records that gather.
-        let now = self.now;
-        for _ in 0..self.limits.steps {
-            let order = self.new_order(leader, Task::Write { lines: vec![line(20)], adds_work: false });
-            self.process(leader).step(Input::Request(Request::Inner(order)), now);
-        }
         let others = FIRST.iter().filter(|node| **node != old);
         self.level = others.map(|node| self.members[node].max_level).fold(3, u8::min);
         let changes = vec![add, MemberChange::Promote { node: new, replaces: Some(old) }];
-        self.request(leader, Request::ChangeMembers { id: ORDER, changes });
+        self.request_behind_writes(leader, Request::ChangeMembers { id: ORDER, changes });
         assert!(
             !self.has_notice(leader, &|it| matches!(it, Notice::Done { .. })),
             "a change waits for its commit"
@@ -405,7 +416,7 @@ impl Group {
         let node = self.nodes().into_iter().find(|it| ![leader, silent].contains(it)).unwrap();
         self.isolated = Some(silent);
         let change = self.dice.pick(&[MemberChange::Remove { node }, MemberChange::Demote { node }]);
-        self.request(leader, Request::ChangeMembers { id: ORDER, changes: vec![change] });
+        self.request_behind_writes(leader, Request::ChangeMembers { id: ORDER, changes: vec![change] });
         self.settle();
         self.expect_write(leader);
         let reason = Refusal::MemberChange(ChangeError::NoLiveMajority(silent));
