@@ -5,6 +5,7 @@
 // |---|---|
 // | `disk/fixture.rs` | hosts in a cluster; `tests/core/replicated/disk.rs` includes it for its scenarios |
 // | `disk/simulation.rs` | random faults, replacements, restores and recoveries |
+// | `disk/simulation/traffic.rs` | many clients, while one node at a time lags, restarts or is cut off |
 // | `disk/jobs.rs` | the times and the sizes of batches, markers and copies |
 // | `disk/files.rs` | files that an operator has changed, and rebuilds that fail |
 

@@ -3,6 +3,10 @@
 //!
 //! A run has three clusters. Each later one is founded on a backup or on a survivor of the one before it, and gets its other members
 //! under faults. The reference judges every report. Once the faults end, each node must serve, with equal data.
+//!
+//! So many faults let few calls complete. The run therefore ends with a busy phase (see `traffic.rs`).
+
+mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +16,7 @@ use quorate::id::{ClusterId, NodeId};
 use quorate::machine::Machine;
 use quorate::raft::{self, CHUNKS, LOG, MemberChange, Status, StoreId, Term};
 use quorate::replicated::{
-    Cause, CommandNumber, Config, Error, Halt, Member, Notice, Operation, Replica, Request,
+    Cause, CommandNumber, Config, Error, Halt, Member, Notice, Operation, Replica, Request, SessionId,
 };
 use quorate::wire;
 use quorate_check::simulate::to_u32;
@@ -35,8 +39,9 @@ const RESTORE: &str = "a database is restored from a backup";
 const EXPIRY: &str = "a write to a database finds its session ended";
 const DAMAGE: &str = "a node with a database halts at an unreadable entry";
 const SHORTENED: &str = "a node with a database starts past an unreadable entry";
-pub(super) const STATES: [&str; 8] =
-    [FAILED_JOB, INSTALLATION, RECOVERY, REPLACEMENT, RESTORE, EXPIRY, DAMAGE, SHORTENED];
+const FULL_SESSIONS: &str = "a node with a database has too many sessions to open another";
+pub(super) const STATES: [&str; 9] =
+    [FAILED_JOB, INSTALLATION, RECOVERY, REPLACEMENT, RESTORE, EXPIRY, DAMAGE, SHORTENED, FULL_SESSIONS];
 
 /// The random events of one cluster.
 const EVENTS: usize = 500;
@@ -56,6 +61,8 @@ struct Simulation {
     next_node: u64,
     /// The latest numbered write: its value and its number.
     numbered: Option<(u64, CommandNumber)>,
+    /// The next command number of each session that has been written in.
+    next_numbers: BTreeMap<SessionId, u64>,
     /// The term in which each `WriteInTerm` must be appended, by its value.
     terms: BTreeMap<u64, Term>,
     /// The number of committed rows when each node last started.
@@ -74,6 +81,11 @@ pub(super) fn run(run: &mut Run) {
         simulation.review();
         simulation.found_successor();
     }
+    simulation.heal();
+    simulation.serve_traffic();
+    run.count_events(traffic::EVENTS as u64);
+    simulation.heal();
+    simulation.review();
     simulation.reached.into_iter().for_each(|state| run.reach(state));
 }
 
@@ -91,6 +103,7 @@ impl Simulation {
             newcomers: Vec::new(),
             next_node: 4,
             numbered: None,
+            next_numbers: BTreeMap::new(),
             terms: BTreeMap::new(),
             rows_at_start: BTreeMap::new(),
             successor: None,
@@ -172,13 +185,7 @@ impl Simulation {
             (1, ..) => Request::ReadLocal { id, query: () },
             (2 | 3, None, _) | (6, ..) => Request::OpenSession { id },
             (2 | 3, _, Some((value, number))) => write(value, Some(number)),
-            (4 | 5 | 8, Some(session), last) => {
-                let last = last.filter(|(_, last)| last.session == session);
-                let number = last.map_or(0, |(_, last)| last.number + 1);
-                let number = CommandNumber { session, number, acknowledged: number.saturating_sub(2) };
-                self.numbered = Some((id.0, number));
-                write(id.0, Some(number))
-            }
+            (4 | 5 | 8, Some(session), _) => write(id.0, Some(self.assign_number(id.0, session))),
             (7, Some(session), _) if self.judge().may_refuse_attempts => {
                 if self.dice.one_in(4) {
                     Request::CloseSession(session)
@@ -200,6 +207,15 @@ impl Simulation {
             _ => write(id.0, None),
         };
         self.fixture.event(node, Event::Call(request));
+    }
+
+    /// Gives the write of `value` the next number of `session`, and remembers it for retries.
+    fn assign_number(&mut self, value: u64, session: SessionId) -> CommandNumber {
+        let next = self.next_numbers.entry(session).or_default();
+        let number = CommandNumber { session, number: *next, acknowledged: next.saturating_sub(2) };
+        *next += 1;
+        self.numbered = Some((value, number));
+        number
     }
 
     fn pass_time(&mut self) {
@@ -416,10 +432,12 @@ impl Simulation {
             );
         }
         for report in cluster.nodes.values().flat_map(|node| node.notices()) {
-            if let Report::Notice(Notice::Failed { error: Error::Unknown(Cause::SessionExpired), .. }) =
-                report
-            {
-                self.reached.insert(EXPIRY);
+            if let Report::Notice(Notice::Failed { error, .. }) = report {
+                self.reached.extend(match error {
+                    Error::Unknown(Cause::SessionExpired) => Some(EXPIRY),
+                    Error::NotApplied(Cause::TooManySessions) => Some(FULL_SESSIONS),
+                    _ => None,
+                });
             }
             if let Report::Committed(_, entry) = report
                 && let Some(Operation::Write { command, .. }) = entry.command()
@@ -461,6 +479,7 @@ impl Simulation {
         self.fixture = fixture;
         self.cluster = founder.config.raft.cluster;
         self.numbered = None;
+        self.next_numbers.clear();
         self.start(&founder, founded);
         (0..2).for_each(|_| self.add_newcomer(None));
     }
