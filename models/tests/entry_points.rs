@@ -6,6 +6,7 @@ mod hazards;
 mod matrix;
 mod messages;
 mod mistakes;
+mod other_summaries;
 mod sketch;
 mod summary;
 mod symmetry;

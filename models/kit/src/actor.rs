@@ -29,6 +29,7 @@
 
 mod state;
 
+use std::any::type_name;
 use std::borrow::Cow;
 use std::fmt::{self, Debug};
 use std::hash::Hash;
@@ -39,6 +40,8 @@ use quorate::id::NodeId;
 use quorate::ledger::Output;
 use quorate::machine::{Input, Machine};
 use stateright::actor::{Actor, ActorModelState, Id, Out, model_timeout};
+
+use crate::scope_summary::ScopeSummary;
 
 pub use state::{ActorState, Storage};
 
@@ -227,7 +230,10 @@ impl<M: Explorable> Actor for MachineActor<M> {
         let id = node_id(id);
         let storage = match stored {
             Some(stored) => stored.restarted(),
-            None => Storage::new(self.first_disk.clone()),
+            None => {
+                print_scope(type_name::<M>());
+                Storage::new(self.first_disk.clone())
+            }
         };
         let machine = (self.recover)(id, storage.disk()).unwrap_or_else(|error| {
             panic!("{id} does not recover: {error}; its disk is {:?}", storage.disk())
@@ -299,6 +305,18 @@ impl<M: Explorable> Debug for MachineActor<M> {
 pub fn crashes<M: Explorable, A: Actor<Storage = Arc<Storage<M>>>, H>(state: &ActorModelState<A, H>) -> u64 {
     let actors = state.actor_storages.iter().zip(&state.crashed);
     actors.filter_map(|(storage, is_down)| Some(storage.as_ref()?.starts() - 1 + u64::from(*is_down))).sum()
+}
+
+/// Prints what a model of actors leaves out, once for each `machine`. The user runs stateright, so we learn neither
+/// its properties nor its verdict.
+fn print_scope(machine: &'static str) {
+    let mut summary = ScopeSummary::default();
+    summary
+        .note("NOT JUDGED: the passing of time, origins of messages, and a crash within a record".to_owned());
+    summary.note("NOT JUDGED: whatever `within_boundary` and `with_timers` exclude".to_owned());
+    summary.print_once("a `MachineActor`", machine, &|| {
+        "stateright checks the properties of its model".to_owned()
+    });
 }
 
 fn node_id(id: Id) -> NodeId {

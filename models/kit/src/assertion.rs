@@ -44,14 +44,15 @@ impl dyn Check + '_ {
     #[track_caller]
     pub fn assert_holds(&self, options: &RunOptions) -> Report {
         let report = Progress::printed(|progress| self.run(Level::Quick, options, progress));
-        let report = judged_alone(report, self.waives(Waiver::UnmetPremises));
+        let mut report = judged_alone(report, self.waives(Waiver::UnmetPremises));
         self.assert_report_holds(&report, options);
+        report.coverage.remarks.is_printed = true;
         report
     }
 
     /// Fails a test unless `report` holds. It must come from a run of this check at its quick bounds, with `options`.
     ///
-    /// If the report holds, it prints the summary of its scope.
+    /// If the report holds, it prints the summary of its scope, unless the call that returned the report has done so.
     ///
     /// # Panics
     /// As [`Report::assert_holds`]. The message also names the world, and the drawing of a violation.
@@ -60,6 +61,9 @@ impl dyn Check + '_ {
         let rules = self.replayer(Level::Quick, &options.limits);
         if let Some(failure) = failure(report, rules.as_deref()) {
             panic!("in the world `{}` ({}):\n{failure}", self.name(), self.varies());
+        }
+        if report.coverage.remarks.is_printed {
+            return;
         }
         let mut summary = ScopeSummary::of_reports([report]);
         summary.skip(self.skipped_claims(Level::Quick));

@@ -61,8 +61,10 @@ pub(crate) struct Remarks {
     pub(crate) skipped: Vec<(&'static str, Kind)>,
     /// Lines about what else has limited the search.
     pub(crate) notes: Vec<String>,
-    /// Whether equal messages in flight have merged.
-    pub(crate) has_merged: bool,
+    /// The line about equal messages, if some have merged.
+    pub(crate) merge_note: Option<&'static str>,
+    /// The properties that the report lists, although the search never evaluated them.
+    pub(crate) unevaluated: Vec<&'static str>,
     pub(crate) is_up_to_symmetry: bool,
     /// Whether the call that returned the report has printed its summary, so that an assertion need not.
     pub(crate) is_printed: bool,
@@ -72,7 +74,8 @@ impl Remarks {
     pub(crate) const NONE: Self = Self {
         skipped: Vec::new(),
         notes: Vec::new(),
-        has_merged: false,
+        merge_note: None,
+        unevaluated: Vec::new(),
         is_up_to_symmetry: false,
         is_printed: false,
     };

@@ -62,6 +62,7 @@ mod check;
 mod failure;
 mod history;
 mod search;
+mod tested;
 
 use std::fmt::Debug;
 

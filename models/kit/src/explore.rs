@@ -197,7 +197,8 @@ impl<S: Spec> Check for WorldCheck<S> {
         let world = WorldRef::check(self.name, level, options.limits);
         let header =
             Header { explorer: Some(self.explorer.name().to_owned()), ..Header::new(self.protocol, world) };
-        let mut report = run_search(Arc::new(rules), self.explorer, &header, options, progress);
+        let is_alone = false;
+        let mut report = run_search(Arc::new(rules), self.explorer, is_alone, &header, options, progress);
         if self.probes_numbering && report.holds() {
             report.coverage.remarks.notes.extend(numbering::note(&spec, limits));
         }
@@ -243,7 +244,8 @@ pub fn run<S: Spec>(rules: Rules<S>, options: &RunOptions, progress: &Progress) 
 pub(crate) fn run_quietly(rules: Arc<dyn AnyRules>, options: &RunOptions, progress: &Progress) -> Report {
     let header = Header::new("", WorldRef::check("", Level::default(), options.limits));
     let waives_premises = rules.waives(Waiver::UnmetPremises);
-    judged_alone(run_search(rules, Explorer::Builtin, &header, options, progress), waives_premises)
+    let is_alone = true;
+    judged_alone(run_search(rules, Explorer::Builtin, is_alone, &header, options, progress), waives_premises)
 }
 
 /// Explores every state of `spec` within `limits`, and fails a test unless all of [`Spec::properties`] hold.
@@ -288,8 +290,14 @@ pub(crate) fn assert_search<S: Spec>(spec: S, limits: Limits, explorer: Explorer
     let header = Header::new("", WorldRef::check("", Level::default(), Limits::default()));
     let rules = Arc::new(Rules::new(spec, limits));
     let report = Progress::printed(|progress| {
-        let run =
-            Run { explorer, repeats_steps: true, header: &header, options: RunOptions::default(), progress };
+        let run = Run {
+            explorer,
+            repeats_steps: true,
+            is_alone: true,
+            header: &header,
+            options: RunOptions::default(),
+            progress,
+        };
         run.guarded(rules.clone())
     });
     let report = judged_alone(report, rules.waives(Waiver::UnmetPremises));
@@ -301,12 +309,13 @@ pub(crate) fn assert_search<S: Spec>(spec: S, limits: Limits, explorer: Explorer
 fn run_search(
     rules: Arc<dyn AnyRules>,
     explorer: Explorer,
+    is_alone: bool,
     header: &Header,
     options: &RunOptions,
     progress: &Progress,
 ) -> Report {
     let repeats_steps = !rules.waives(Waiver::Repetition);
-    Run { explorer, repeats_steps, header, options: *options, progress }.guarded(rules)
+    Run { explorer, repeats_steps, is_alone, header, options: *options, progress }.guarded(rules)
 }
 
 /// How to search a world.
@@ -314,6 +323,8 @@ struct Run<'a> {
     explorer: Explorer,
     /// Whether to check first that steps are deterministic, by running the first ones repeatedly (see `purity.rs`).
     repeats_steps: bool,
+    /// Whether the caller judges this world alone, so that no other world can meet its premises.
+    is_alone: bool,
     /// The header for the trace of a violation.
     header: &'a Header,
     options: RunOptions,
@@ -324,11 +335,15 @@ impl Run<'_> {
     /// Searches under `rules`. If their claim of symmetry turns out to be false, searches again without it.
     fn guarded(mut self, rules: Arc<dyn AnyRules>) -> Report {
         let Some(guard) = SymmetryGuard::of(&*rules).map(Arc::new) else { return self.search(rules, None) };
-        let reduced = self.search(Arc::clone(&rules), Some(&guard));
+        let mut reduced = self.search(Arc::clone(&rules), Some(&guard));
         if let Some(violation) = &reduced.violation {
             guard.confirm(violation);
         }
-        let Some(objection) = guard.objection() else { return reduced };
+        guard.confirm_misses(&reduced, self.is_alone);
+        let Some(objection) = guard.objection() else {
+            reduced.coverage.remarks.notes.extend(reduced.complete.then(|| guard.caveat()));
+            return reduced;
+        };
         drop(guard);
         let spent = Duration::from_secs_f64(reduced.seconds);
         self.options.timeout = self.options.timeout.map(|timeout| timeout.saturating_sub(spent));

@@ -44,6 +44,9 @@
 //! cannot be explained, they are a violation whatever the forgotten ones did. The checks of causality and
 //! sessions remove a write together with its reads.
 //!
+//! The first history of each type of object that satisfies a guarantee prints a summary, unless a property of a
+//! world runs the check.
+//!
 //! # Calls of unknown outcome
 //! Each such call may or may not have taken effect, which could double the work. Three rules usually prevent
 //! that. Equal calls are counted instead of distinguished. If some set of them was sufficient, larger sets

@@ -6,6 +6,8 @@ use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Once;
 
+use crate::scope_summary::quietly;
+
 thread_local! {
     static QUIET: Cell<bool> = const { Cell::new(false) };
     static SUPPRESSED: RefCell<Option<String>> = const { RefCell::new(None) };
@@ -18,9 +20,10 @@ pub(crate) fn take_property_panic() -> Option<String> {
 }
 
 /// Runs a property's predicate or an observer, and returns `None` if it panics. Such a panic ends the search,
-/// so it is not repeated often and we let its message be printed.
+/// so it is not repeated often and we let its message be printed. A property may run a check of its own, such as
+/// `history::linearizable`, which must print no summary.
 pub(crate) fn catch_property_panic<T>(verdict: impl FnOnce() -> T) -> Option<T> {
-    catch_unwind(AssertUnwindSafe(verdict)).map_err(|payload| note_property_panic(&*payload)).ok()
+    catch_unwind(AssertUnwindSafe(|| quietly(verdict))).map_err(|payload| note_property_panic(&*payload)).ok()
 }
 
 #[cold]

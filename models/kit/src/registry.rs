@@ -4,10 +4,8 @@
 use std::ops::Range;
 use std::path::PathBuf;
 
-use crate::check::{Bounds, Protocol};
+use crate::check::Protocol;
 use crate::explore::WorldCheck;
-use crate::numbers::count;
-use crate::scope_summary::{SKIPPED_BY_SIMULATION, ScopeSummary};
 use crate::spec::{Spec, all_leads_to};
 use crate::world;
 
@@ -76,16 +74,7 @@ impl Registry {
             ..Default::default()
         };
         let stop = std::sync::atomic::AtomicBool::new(false);
-        let report =
-            crate::simulate::campaign(&**simulation, &plan, &std::sync::atomic::AtomicU64::new(0), &stop);
-        if report.failures.is_empty() {
-            let checked = ["each safety property of the spec", "the protocol settles after the faults end"];
-            let mut summary =
-                ScopeSummary::of_invariants(&checked, &Bounds::from([("events", Some(events))]));
-            summary.note(SKIPPED_BY_SIMULATION.to_owned());
-            summary.print(&format!("the simulation of `{protocol}` holds for {} seeds", count(report.seeds)));
-        }
-        Some(report)
+        Some(crate::simulate::campaign(&**simulation, &plan, &std::sync::atomic::AtomicU64::new(0), &stop))
     }
 }
 

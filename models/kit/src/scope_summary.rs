@@ -3,6 +3,7 @@
 //!
 //! Tests, the terminal, and the Markdown and HTML reports all show the lines of a [`ScopeSummary`].
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write as _};
 use std::sync::{Mutex, PoisonError};
@@ -18,8 +19,42 @@ use crate::world::{COMMON_PROPERTIES, Withheld};
 pub(crate) const SKIPPED_BY_SIMULATION: &str =
     "NOT JUDGED in a simulation: `sometimes`, `LeadsTo` and `check_transition`";
 
-const MERGED: &str =
-    "equal messages in flight were merged into one; `Environment::keeps_equal_messages` keeps both";
+/// How many values of one bound [`ScopeSummary::print_new`] prints in all.
+const BOUND_VALUES_MAX: usize = 4;
+
+thread_local! {
+    /// Set while this thread runs [`quietly`].
+    static IS_QUIET: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Calls `run`, and suppresses the summaries of the entry points that it calls on this thread. It is for a caller
+/// that prints its own summary.
+pub(crate) fn quietly<T>(run: impl FnOnce() -> T) -> T {
+    /// Also restores the flag if `run` panics.
+    struct Restore(bool);
+
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            IS_QUIET.set(self.0);
+        }
+    }
+
+    let _restore = Restore(IS_QUIET.replace(true));
+    run()
+}
+
+/// As [`ScopeSummary::print_once`], for an entry point that checks `claims` and has no bounds.
+pub(crate) fn print_claims_once(
+    entry_point: &'static str,
+    subject: &'static str,
+    claims: &[&'static str],
+    extent: &dyn Fn() -> String,
+) {
+    // A property may call this in every state of a search, so don't even build the summary then.
+    if !IS_QUIET.get() {
+        ScopeSummary::of_invariants(claims, &Bounds::new()).print_once(entry_point, subject, extent);
+    }
+}
 
 /// A note that applies to more worlds than this shows their number instead of their names.
 const WORLDS_NAMED_MAX: usize = 3;
@@ -57,12 +92,13 @@ impl ScopeSummary {
         for report in reports.into_iter().filter(|report| report.expected_violation.is_none()) {
             let remarks = &report.coverage.remarks;
             let world = (!report.name.is_empty()).then(|| format!("{}/{}", report.protocol, report.name));
-            let merged = remarks.has_merged.then(|| MERGED.to_owned());
+            let merged = remarks.merge_note.map(str::to_owned);
             for note in report.caveats().into_iter().chain(merged) {
                 summary.add_note(note, world.clone());
             }
             if report.holds() {
-                extend_distinct(&mut summary.checked, report.properties.iter().map(|it| (it.name, it.kind)));
+                let evaluated = report.properties.iter().filter(|it| !remarks.unevaluated.contains(&it.name));
+                extend_distinct(&mut summary.checked, evaluated.map(|it| (it.name, it.kind)));
                 summary.add_bounds(&report.bounds);
                 summary.withholding.extend(report.withholding_bounds());
                 summary.skip(remarks.skipped.iter().copied());
@@ -79,7 +115,7 @@ impl ScopeSummary {
         let mut summary = Self { checked, skipped, ..Self::default() };
         summary.add_bounds(&rules.bounds());
         summary.withholding.extend(withheld.keys());
-        let merged = rules.has_merged().then(|| MERGED.to_owned());
+        let merged = rules.merge_note().map(str::to_owned);
         rules.notes().into_iter().chain(merged).for_each(|note| summary.note(note));
         summary
     }
@@ -169,6 +205,9 @@ impl ScopeSummary {
     /// It writes directly to stderr, because the test harness captures `eprintln!` and hides the output of a
     /// passing test. A single write keeps the summaries of concurrent tests apart.
     pub(crate) fn print(&self, headline: &str) {
+        if IS_QUIET.get() {
+            return;
+        }
         let caller = thread::current();
         let mut text = format!("{}: {headline}\n", caller.name().unwrap_or("a check"));
         for line in self.lines(Detail::Full) {
@@ -182,9 +221,19 @@ impl ScopeSummary {
     pub(crate) fn print_new(mut self, printed: &mut Self, headline: &dyn Fn() -> String) {
         self.checked.retain(|claim| !printed.checked.contains(claim));
         self.skipped.retain(|claim| !printed.skipped.contains(claim));
-        // A fuzz target may generate its spec, so the value of a bound can differ from input to input. Only
-        // the first one is printed.
-        self.bounds.retain(|bound, _| !printed.bounds.contains_key(bound));
+        // Two tests may give one bound different values, and each must see its own. But a fuzz target may
+        // generate another value for every input, so we stop after a few.
+        let mut has_omitted = false;
+        self.bounds.retain(|bound, values| {
+            let Some(known) = printed.bounds.get(bound) else { return true };
+            let is_new = !values.is_subset(known);
+            let is_shown = is_new && known.len() < BOUND_VALUES_MAX;
+            has_omitted |= is_new && !is_shown;
+            is_shown
+        });
+        if has_omitted {
+            self.note("the bounds vary, and their further values are not printed".to_owned());
+        }
         self.withholding.retain(|bound| !printed.withholding.contains(bound));
         self.notes.retain(|note| !printed.notes.contains(note));
         if !self.lines(Detail::Full).is_empty() {
@@ -202,6 +251,9 @@ impl ScopeSummary {
         extent: &dyn Fn() -> String,
     ) {
         static PRINTED: Mutex<BTreeMap<(&str, &str), ScopeSummary>> = Mutex::new(BTreeMap::new());
+        if IS_QUIET.get() {
+            return;
+        }
         let mut printed = PRINTED.lock().unwrap_or_else(PoisonError::into_inner);
         let headline = || format!("{entry_point} of `{subject}`: {}", extent());
         self.print_new(printed.entry((entry_point, subject)).or_default(), &headline);

@@ -72,6 +72,8 @@ use crate::spec::{Data, MessageOf, NoticeOf, RequestOf, Spec, TimerOf};
 use crate::world::{ActionOf, Limits, Rules, World};
 
 pub use crate::replay::NOTHING_WITHHELD;
+#[cfg(feature = "cli")]
+pub(crate) use campaign::run_quietly;
 pub use campaign::{
     Campaign, EXPLAINED_MAX, Reached, Report, UNREACHED_EVENTS_MIN, UNREACHED_SEEDS_MIN, campaign,
 };

@@ -30,7 +30,7 @@ type Summaries = SmallVec<[(u8, u64); 8]>;
 const CACHE_CAPACITY: usize = 1 << 14;
 
 /// If nodes can be renamed in more ways than this, the guard (see `explore/guard.rs`) only swaps pairs of them.
-const COMPARED_RENAMINGS_MAX: usize = 24;
+const COMPARED_RENAMINGS_MAX: usize = 720;
 
 /// Caches renamed nodes, messages and histories, keyed by fingerprint and renaming. The hit rate is high,
 /// because many worlds share the same nodes and messages.
@@ -170,11 +170,20 @@ impl<S: Spec> Rules<S> {
 impl<S: Spec> Rules<S> {
     /// The renamings under which the guard compares steps. Empty without symmetry reduction.
     pub(crate) fn renamings(&self) -> Vec<Renaming> {
+        compared_renamings(&self.interchangeable_kinds())
+    }
+
+    /// Whether `renamings` has only the swaps of two nodes, because there are too many renamings.
+    pub(crate) fn compares_only_swaps(&self) -> bool {
+        has_many_renamings(&self.interchangeable_kinds())
+    }
+
+    fn interchangeable_kinds(&self) -> Summaries {
         let mut kinds = Summaries::new();
         for id in (0..self.spec().nodes()).filter(|_| self.is_symmetric()) {
             kinds.push((self.spec().extensions().reductions.kind(NodeId(id as u64)), 0));
         }
-        compared_renamings(&kinds)
+        kinds
     }
 
     /// Calls `visit` with a node and a key for each group of steps that this node can take in `world`. Steps with
@@ -195,6 +204,12 @@ impl<S: Spec> Rules<S> {
                     visit(id, mix(own, flying.fingerprint_with_origin()));
                 }
             }
+            // Whether the spec allows a mistake can depend on the other nodes, so `own` cannot stand for it.
+            if may_start_wrongly {
+                for mistake in self.possible_mistakes(world, id) {
+                    visit(id, mix(!own, fingerprint(&mistake)));
+                }
+            }
             if may_request {
                 self.spec().requests(world, id, &mut requests);
             }
@@ -204,8 +219,11 @@ impl<S: Spec> Rules<S> {
         }
     }
 
-    /// Calls `visit` with the result of each action of these `nodes`, and of each request at any node. It ignores
-    /// the limit on messages in flight, because a step that does not fit here may fit in another world.
+    /// Calls `visit` with the result of each action of these `nodes`, and of each request at any node.
+    ///
+    /// A step is compared in only one world, so nothing outside its key may hide what it does. We therefore ignore
+    /// the limit on messages in flight, and the result has an extra copy of each message that the step sends.
+    /// Otherwise we would miss a message that merges with an equal one, or has no effect on its receiver here.
     pub(crate) fn for_each_outcome(
         &self,
         world: &World<S>,
@@ -227,7 +245,12 @@ impl<S: Spec> Rules<S> {
                 if let Action::Flush(_) = action {
                     next = self.apply_unbounded(&applied.world, action).ok();
                 }
-                visit(applied.world);
+                let sends = applied.sends().to_vec();
+                let mut outcome = applied.world;
+                for flying in sends {
+                    outcome.network.insert_copy(flying);
+                }
+                visit(outcome);
             }
         }
     }
@@ -236,22 +259,30 @@ impl<S: Spec> Rules<S> {
 /// The renamings within these sorted `kinds`, without the identity: all of them if they are few, or else each swap.
 fn compared_renamings(kinds: &Summaries) -> Vec<Renaming> {
     let identity: Renaming = (0..=u8::MAX).take(kinds.len()).collect();
-    let earlier_alike = |at: usize| (0..at).filter(move |other| kinds[*other] == kinds[at]);
-    let orders = (0..identity.len()).map(|at| earlier_alike(at).count() + 1).fold(1, usize::saturating_mul);
     let mut renamings = Vec::new();
-    if orders <= COMPARED_RENAMINGS_MAX {
+    if !has_many_renamings(kinds) {
         for_each_order(&mut identity.clone(), kinds, 0, &mut |order| renamings.push(renaming(order)));
         renamings.retain(|renaming| *renaming != identity);
         return renamings;
     }
     for at in 0..identity.len() {
-        for other in earlier_alike(at) {
+        for other in earlier_alike(kinds, at) {
             let mut swapped = identity.clone();
             swapped.swap(at, other);
             renamings.push(swapped);
         }
     }
     renamings
+}
+
+fn has_many_renamings(kinds: &Summaries) -> bool {
+    let factors = (0..kinds.len()).map(|at| earlier_alike(kinds, at).count() + 1);
+    factors.fold(1, usize::saturating_mul) > COMPARED_RENAMINGS_MAX
+}
+
+/// The nodes before `at` that have the same kind.
+fn earlier_alike(kinds: &Summaries, at: usize) -> impl Iterator<Item = usize> {
+    (0..at).filter(move |other| kinds[*other] == kinds[at])
 }
 
 /// The world with every node renamed.

@@ -66,6 +66,11 @@ pub fn check_regression(protocol: &Protocol, text: &str) -> Result<usize, String
             replayed.steps.join("\n  "),
             replayed.state
         )),
-        None => Ok(replayed.steps.len()),
+        None => {
+            let steps = crate::numbers::count_noun(replayed.steps.len(), "step");
+            let headline = format!("the safety properties of `{}` hold in {steps} of a trace", protocol.name);
+            crate::scope_summary::ScopeSummary::default().print(&headline);
+            Ok(replayed.steps.len())
+        }
     }
 }

@@ -36,7 +36,7 @@ fn the_rarest_start_is_picked_and_its_trace_replays() {
 
 /// Makes `CHOICES` choices at its start if `AT_START`, or else for a request. Panics unless the last one is 0.
 #[derive(Debug)]
-struct Gambler<const CHOICES: usize, const AT_START: bool>;
+pub(super) struct Gambler<const CHOICES: usize, const AT_START: bool>;
 
 impl<const CHOICES: usize, const AT_START: bool> Machine for Gambler<CHOICES, AT_START> {
     type Config = ();
@@ -63,6 +63,17 @@ impl<const CHOICES: usize, const AT_START: bool> Recover for Gambler<CHOICES, AT
     fn check_durable_state(&self, _: &Image<Never, Never>) -> Result<(), &'static str> {
         Ok(())
     }
+}
+
+#[test]
+fn the_first_choice_varies_as_often_as_the_third() {
+    fn failures<const CHOICES: usize>() -> usize {
+        let run =
+            |seed| fuzz::assert_ok(fuzz::steps::<AnyMachine<Gambler<CHOICES, false>>>(&bytes(seed)[..60]));
+        (0..200).filter(|seed| failure(|| run(*seed)).is_some()).count()
+    }
+    let (first, third) = (failures::<1>(), failures::<3>());
+    assert!(first * 3 > third * 2, "{first} and {third} of 200 inputs");
 }
 
 #[test]

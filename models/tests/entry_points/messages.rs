@@ -48,6 +48,12 @@ fn a_trace_shows_the_merge_that_refutes_a_correct_protocol() {
 }
 
 #[test]
+fn a_trace_shows_a_merge_in_the_ledger() {
+    let text = failure(|| assert_all_hold(Sketch::HeldDebits, requests(1))).expect("one debit is missing");
+    assert_eq!(text.matches("merges with an equal one that waits for the same fsync").count(), 1, "{text}");
+}
+
+#[test]
 fn a_message_that_makes_way_for_another_is_late_and_not_lost() {
     let (violation, drawing) = violation(Sketch::Backlog, Limits { in_flight: Some(1), ..requests(3) });
     let steps = violation.steps.join("\n");

@@ -34,6 +34,14 @@ pub(super) enum Sketch {
     FussyToken { first: u64 },
     /// Five nodes pick one of five values at their start. It claims that they don't all pick `rare`.
     Picks { rare: u8 },
+    /// Claims symmetry. A request sends a debit and sets a timer, on which only the node `sender` sends it again.
+    Resends { sender: u64 },
+    /// Five nodes claim symmetry. A request sends to any peer, and only a message on this link breaks its receiver.
+    Link { from: u64, to: u64 },
+    /// Four nodes claim symmetry, and that `idle` is sometimes the only one without a request.
+    LastIdle { idle: u64 },
+    /// Keeps equal messages, and claims that two debits arrive. But they wait for the same fsync.
+    HeldDebits,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -99,6 +107,30 @@ impl Machine for Clerk {
                 self.count = u8::try_from(cx.choose(5)).unwrap();
             }
             (Sketch::Picks { .. }, Input::Request(())) => self.flag = true,
+            (Sketch::Resends { .. }, Input::Request(())) => {
+                cx.send(NodeId(1 - self.me.0), DEBIT);
+                cx.set_timer((), Delay::exactly(Duration::from_secs(1)));
+            }
+            (Sketch::Resends { sender }, Input::Timer(())) if sender == self.me.0 => {
+                cx.send(NodeId(1 - self.me.0), DEBIT);
+            }
+            (Sketch::Resends { .. } | Sketch::HeldDebits, Input::Message { message, .. }) => {
+                self.count += message
+            }
+            (Sketch::Link { .. }, Input::Request(())) => {
+                let distance = 1 + u64::from(cx.choose(4));
+                cx.send(NodeId((self.me.0 + distance) % 5), 0);
+            }
+            (Sketch::Link { from, to }, Input::Message { from: sender, .. }) => {
+                self.flag = (sender.0, self.me.0) == (from, to);
+            }
+            (Sketch::LastIdle { .. }, Input::Request(())) => self.flag = true,
+            (Sketch::HeldDebits, Input::Request(())) => {
+                self.flag = true;
+                cx.persist(Record::Put { cell: CellId(0), value: () });
+                cx.send(NodeId(1), DEBIT);
+                cx.send(NodeId(1), DEBIT);
+            }
             (_, Input::Request(())) => self.count += 1,
             _ => {}
         }
@@ -111,9 +143,9 @@ fn clerk(world: &World<Sketch>, at: usize) -> &Clerk {
 
 fn is_allowed(clerk: &Clerk) -> bool {
     match clerk.sketch {
-        Sketch::Debits { claim: DebitClaim::NoOverdraft, .. } => clerk.count <= 100,
+        Sketch::Debits { claim: DebitClaim::NoOverdraft, .. } | Sketch::Resends { .. } => clerk.count <= 100,
         Sketch::CountsRounds | Sketch::Namesakes => clerk.count < 5,
-        Sketch::Backlog | Sketch::Peers { .. } => !clerk.flag,
+        Sketch::Backlog | Sketch::Peers { .. } | Sketch::Link { .. } => !clerk.flag,
         Sketch::Token { excluded, .. } => !clerk.flag || clerk.me.0 != excluded,
         Sketch::FussyToken { first } => {
             assert_eq!(clerk.flag, clerk.me.0 == first);
@@ -130,7 +162,8 @@ impl Spec for Sketch {
     fn nodes(&self) -> usize {
         match self {
             Self::Peers { nodes, .. } => usize::from(*nodes),
-            Self::Picks { .. } => 5,
+            Self::Picks { .. } | Self::Link { .. } => 5,
+            Self::LastIdle { .. } => 4,
             _ => 2,
         }
     }
@@ -158,6 +191,9 @@ impl Spec for Sketch {
             Self::Picks { .. } => vec![Property::<Self>::always(CLAIM, |world| {
                 world.machines().any(|it| it.sketch != Self::Picks { rare: it.count })
             })],
+            Self::LastIdle { .. } => vec![Property::<Self>::sometimes(CLAIM, |world| {
+                world.machines().all(|it| it.flag != (it.sketch == Self::LastIdle { idle: it.me.0 }))
+            })],
             _ => vec![allowed],
         }
     }
@@ -165,7 +201,7 @@ impl Spec for Sketch {
     fn liveness_properties(&self) -> Vec<LeadsTo<Self>> {
         let (name, to): (_, fn(&World<Self>) -> bool) = match self {
             Self::Postpones => ("the batch ends", |world| !clerk(world, 0).flag),
-            Self::Debits { claim: DebitClaim::BothArrive, .. } => {
+            Self::Debits { claim: DebitClaim::BothArrive, .. } | Self::HeldDebits => {
                 ("both debits arrive", |world| clerk(world, 1).count == 2 * DEBIT)
             }
             _ => return Vec::new(),
@@ -188,17 +224,25 @@ impl Environment<Self> for Sketch {
     }
 
     fn keeps_equal_messages(&self) -> bool {
-        matches!(self, Self::Debits { keeps_copies: true, .. })
+        matches!(self, Self::Debits { keeps_copies: true, .. } | Self::HeldDebits)
     }
 
     fn makes_choices(&self) -> bool {
-        matches!(self, Self::Picks { .. })
+        matches!(self, Self::Picks { .. } | Self::Link { .. })
     }
 }
 
 impl ReductionClaims<Self> for Sketch {
     fn is_symmetric(&self) -> bool {
-        matches!(self, Self::Peers { .. } | Self::Token { .. } | Self::FussyToken { .. })
+        matches!(
+            self,
+            Self::Peers { .. }
+                | Self::Token { .. }
+                | Self::FussyToken { .. }
+                | Self::Resends { .. }
+                | Self::Link { .. }
+                | Self::LastIdle { .. }
+        )
     }
 
     fn faults_are_invisible(&self) -> bool {

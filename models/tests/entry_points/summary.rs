@@ -2,7 +2,7 @@
 
 use std::{env, fs, thread};
 
-use quorate_check::check::{Progress, RunOptions};
+use quorate_check::check::{Check, Progress, RunOptions};
 use quorate_check::prelude::*;
 use quorate_check::world::Rules;
 use quorate_check::{
@@ -15,7 +15,7 @@ use super::sketch::{DebitClaim, Sketch, requests};
 use super::{bytes, command, failure};
 
 /// What `checks` print in a test that runs without `--nocapture`. `None` in the process that runs them.
-fn printed(checks: impl FnOnce()) -> Option<String> {
+pub(super) fn printed(checks: impl FnOnce()) -> Option<String> {
     if env::var_os(IS_CHILD).is_some() {
         checks();
         return None;
@@ -113,6 +113,43 @@ fn a_summary_says_whether_symmetry_was_used() {
     assert!(output.contains("holds in 7 states up to symmetry\n"), "{output}");
     assert!(output.contains("holds in 3 states\n"), "{output}");
     assert_eq!(output.matches("symmetry was not used, because").count(), 1, "{output}");
+    assert_eq!(output.matches("properties were only sampled for symmetry").count(), 1, "{output}");
+}
+
+#[test]
+fn a_summary_says_if_steps_were_compared_only_under_swaps() {
+    let spec = Sketch::Peers { nodes: 7, frail: None };
+    let search = || {
+        let model = explore::StaterightModel::new(Rules::new(spec, requests(0)));
+        quorate_check::stateright::Model::properties(&model);
+    };
+    let Some(output) = printed(search) else { return };
+    assert!(output.contains("with this many nodes, steps were only sampled"), "{output}");
+}
+
+#[test]
+fn a_summary_reports_a_merge_in_the_ledger() {
+    let Some(output) = printed(|| quorate_check::assert_holds(Sketch::HeldDebits, requests(1))) else {
+        return;
+    };
+    assert!(output.contains("waited for one fsync were merged"), "{output}");
+}
+
+#[test]
+fn the_report_of_a_check_is_summarised_only_once() {
+    let world = explore::WorldCheck::new("batch", "world", "", |_| (Sketch::Postpones, requests(2)));
+    let check: &dyn Check = &world;
+    let Some(output) = printed(|| check.assert_holds(&RunOptions::default()).assert_holds()) else { return };
+    assert_eq!(output.matches("holds in").count(), 1, "{output}");
+}
+
+#[test]
+fn fuzzing_prints_a_few_values_of_a_bound() {
+    let run = |most| _ = fuzz::world(&Rules::new(Sketch::Postpones, requests(most)), &bytes(0)[..4]).unwrap();
+    let Some(output) = printed(|| [7, 8, 7, 8].into_iter().chain(10..40).for_each(run)) else { return };
+    assert_eq!(output.matches("requests=8\n").count(), 1, "{output}");
+    assert_eq!(output.matches("requests=").count(), 4, "{output}");
+    assert_eq!(output.matches("further values are not printed").count(), 1, "{output}");
 }
 
 #[test]

@@ -60,10 +60,35 @@ fn a_true_claim_keeps_its_reduction() {
 
 #[test]
 fn a_bug_of_one_node_is_found_whichever_node_it_is() {
-    // With five nodes, the guard tries only swaps.
     for nodes in [3, 5] {
         for frail in 0..nodes {
             assert_violated(Sketch::Peers { nodes, frail: Some(frail.into()) }, requests(3));
+        }
+    }
+}
+
+#[test]
+fn a_retransmission_is_compared_although_it_merges() {
+    for sender in [0, 1] {
+        assert_violated(Sketch::Resends { sender }, requests(1));
+    }
+}
+
+#[test]
+fn a_bug_of_one_link_is_found_whichever_link_it_is() {
+    for from in 0..5 {
+        for to in (0..5).filter(|to| *to != from) {
+            assert!(!holds_as_model(Sketch::Link { from, to }, requests(1)), "{from} to {to}");
+        }
+    }
+    assert_violated(Sketch::Link { from: 2, to: 3 }, requests(1));
+}
+
+#[test]
+fn a_sometimes_that_names_a_node_is_reached() {
+    for idle in 0..4 {
+        for report in reports(Sketch::LastIdle { idle }, Limits::faults(1, 0, 0), Reductions::ALL) {
+            assert!(report.holds(), "{idle}: {report:?}");
         }
     }
 }

@@ -11,6 +11,7 @@ use crate::history::{
     BUDGET, Causality, Guarantee, HistoryOf, Kv, List, Lock, Queue, Register, Sequential, UnsupportedHistory,
     Verdict, causal, convergent, linearizable, sequential, session,
 };
+use crate::scope_summary::quietly;
 
 use super::{HOLDS, Screen, UNDECIDED, VIOLATED};
 
@@ -201,7 +202,7 @@ fn check_all<S: Sequential<Operation: Display, Outcome: Display>>(
     let mut status = HOLDS;
     for check in &args.checks {
         for (name, verdict) in
-            verdicts(spec, history, *check, args).map_err(|why| format!("{prefix}{why}"))?
+            quietly(|| verdicts(spec, history, *check, args)).map_err(|why| format!("{prefix}{why}"))?
         {
             let (text, exit) = match &verdict {
                 Verdict::Holds if !has_success => {

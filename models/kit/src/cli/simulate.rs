@@ -12,7 +12,8 @@ use serde::Serialize;
 use crate::check::Protocol;
 use crate::coverage::Coverage;
 use crate::simulate::{
-    Campaign, ExplainedFailure, Options, Reached, Report, SeedFailure, Simulation, Tally, TraceHash, campaign,
+    Campaign, ExplainedFailure, Options, Reached, Report, SeedFailure, Simulation, Tally, TraceHash,
+    run_quietly,
 };
 
 use super::progress::ProgressLine;
@@ -185,7 +186,7 @@ fn run_with_progress(
     let mut line = ProgressLine::new(format!("simulate {name}"), screen.live);
     let (done, started) = (AtomicU64::new(0), Instant::now());
     std::thread::scope(|scope| {
-        let work = scope.spawn(|| campaign(simulation, plan, &done, stop));
+        let work = scope.spawn(|| run_quietly(simulation, plan, &done, stop));
         while !work.is_finished() {
             std::thread::sleep(POLL);
             let text = progress(done.load(Ordering::Relaxed), plan.len(), started.elapsed());

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use super::search::{Bounds, explore};
-use super::{DUPLICATES, EFFECT, LOCAL, MERGE, ORDER, Replicated, VIEW, Violation};
+use super::tested::{INVARIANTS, RULES, Tested};
+use super::{EFFECT, Replicated, Violation};
 use crate::basics::{self, Kind, Level};
 use crate::coverage::Coverage;
 use crate::engine::{Check, Progress, RunOptions};
@@ -79,7 +80,8 @@ impl<R: Replicated> Check for HistoryCheck<R> {
                 || options.max_states.is_some_and(|most| histories >= most);
             stopped.fetch_or(stops, Ordering::Relaxed) || stops
         };
-        let found = explore(&self.subject, (self.bounds)(level), options.threads, &stop);
+        let tested = Tested::default();
+        let found = explore(&self.subject, &tested, (self.bounds)(level), options.threads, &stop);
         let (cpu_seconds, memory_bytes) = usage.since();
         let explored = found.as_ref().copied().unwrap_or_default();
         let violated = found.as_ref().err().map(|violation| violation.rule);
@@ -89,10 +91,13 @@ impl<R: Replicated> Check for HistoryCheck<R> {
             holds: violated != Some(name),
             premise_met: None,
         };
-        let mut properties = Vec::from([LOCAL, ORDER, DUPLICATES, MERGE, VIEW].map(property));
+        let mut properties = Vec::from(RULES.map(property));
         if found.is_ok() && explored.states == 0 {
             properties.push(PropertyReport { kind: Kind::Sometimes, holds: false, ..property(EFFECT) });
         }
+        let mut coverage = Coverage::default();
+        coverage.remarks.unevaluated = tested.rules(false);
+        coverage.remarks.notes.extend((explored.states > 0).then(|| INVARIANTS.to_owned()));
         Report {
             protocol: self.protocol,
             name: self.name,
@@ -108,7 +113,7 @@ impl<R: Replicated> Check for HistoryCheck<R> {
             cpu_seconds,
             memory_bytes,
             properties,
-            coverage: Coverage::default(),
+            coverage,
             violation: found.err().map(|Violation { rule, history, difference, .. }| report::Violation {
                 property: rule,
                 steps: history,

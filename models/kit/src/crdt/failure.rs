@@ -1,13 +1,14 @@
 //! Turns a history that violates a rule into the failure of a test: a trace in words, and a drawing.
 
+use std::sync::Arc;
+
 use super::search::{CHANGES_MAX, deepen, model};
-use super::{Bounds, DUPLICATES, EFFECT, Explored, LOCAL, MERGE, ORDER, Replicated, VIEW, Violation};
+use super::tested::Tested;
+use super::{Bounds, EFFECT, Explored, Replicated, Violation};
 use crate::assertion::trace_text;
 use crate::draw::{Delivery, Drawing, Lane, LocalKind, Row, RowKind};
 use crate::engine::Progress;
-use crate::numbers::count;
 use crate::report;
-use crate::scope_summary::ScopeSummary;
 
 /// Explores all histories within `bounds`, and fails a test unless all rules hold. Otherwise prints the rules, the bounds and
 /// the number of histories.
@@ -17,7 +18,7 @@ use crate::scope_summary::ScopeSummary;
 /// shortest history, what each replica sees, and the path of a drawing in the temporary directory.
 #[track_caller]
 pub fn assert_holds<R: Replicated>(subject: R, bounds: Bounds) {
-    assert_search(bounds, |progress| deepen(&subject, bounds, progress));
+    assert_search(bounds, |tested, progress| deepen(&subject, tested, bounds, progress));
 }
 
 /// As [`assert_holds`], with [`stateright`] as the engine. Each history is one of its states.
@@ -26,25 +27,24 @@ pub fn assert_holds<R: Replicated>(subject: R, bounds: Bounds) {
 /// As [`assert_holds`], and [near the end of memory](crate::check::RunOptions::max_memory_bytes).
 #[track_caller]
 pub fn assert_holds_with_stateright<R: Replicated>(subject: R, bounds: Bounds) {
-    assert_search(bounds, |progress| model::explore(subject, bounds, progress));
+    assert_search(bounds, |tested, progress| model::explore(subject, Arc::clone(tested), bounds, progress));
 }
 
 #[track_caller]
 fn assert_search(
-    Bounds { replicas, changes }: Bounds,
-    search: impl FnOnce(&Progress) -> Result<Explored, Violation>,
+    bounds @ Bounds { changes, .. }: Bounds,
+    search: impl FnOnce(&Arc<Tested>, &Progress) -> Result<Explored, Violation>,
 ) {
     assert!(
         changes <= CHANGES_MAX,
         "changes is {changes}, but a search holds at most {CHANGES_MAX}: lower it"
     );
-    let explored = match Progress::printed(search) {
+    let tested = Arc::default();
+    let explored = match Progress::printed(|progress| search(&tested, progress)) {
         Ok(explored) => explored,
         Err(violation) => panic!("{}", failure(violation)),
     };
-    let bounds = [("replicas", Some(replicas)), ("changes", Some(changes as u64))].into();
-    let summary = ScopeSummary::of_invariants(&[LOCAL, ORDER, DUPLICATES, MERGE, VIEW], &bounds);
-    summary.print(&format!("holds in {} histories", count(explored.histories)));
+    tested.print(bounds, explored);
 }
 
 fn failure(Violation { rule, difference, scene, .. }: Violation) -> String {

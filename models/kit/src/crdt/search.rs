@@ -2,14 +2,17 @@
 
 pub(super) mod model;
 
+use std::any::type_name;
 use std::fmt;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::failure::{Scene, SceneChange};
 use super::history::{Set, Visible};
+use super::tested::Tested;
 use super::{DUPLICATES, EFFECT, LOCAL, MERGE, ORDER, Origin, Replicated, VIEW};
 use crate::engine::Progress;
+use crate::numbers::count;
 use crate::simulate::Rng;
 
 /// The size of histories.
@@ -58,18 +61,22 @@ impl fmt::Display for Violation {
 
 impl std::error::Error for Violation {}
 
-/// Explores all histories within `bounds`, shorter ones first.
+/// Explores all histories within `bounds`, shorter ones first. If all rules hold, it prints a summary.
 ///
 /// # Errors
 /// The first [`Violation`]; that of [`EFFECT`] if no change was made.
 pub fn exhaustive<R: Replicated>(subject: &R, bounds: Bounds) -> Result<Explored, Violation> {
-    deepen(subject, bounds, &Progress::default())
+    let tested = &Tested::default();
+    let explored = deepen(subject, tested, bounds, &Progress::default())?;
+    tested.print(bounds, explored);
+    Ok(explored)
 }
 
 /// Like [`exhaustive`], but counts each history as a state in `progress`. It raises the length limit one
 /// change at a time (iterative deepening), so the first violation is a shortest one.
 pub(super) fn deepen<R: Replicated>(
     subject: &R,
+    tested: &Tested,
     bounds: Bounds,
     progress: &Progress,
 ) -> Result<Explored, Violation> {
@@ -80,7 +87,7 @@ pub(super) fn deepen<R: Replicated>(
     let changes = bounds.changes.min(CHANGES_MAX);
     let mut explored = Explored::default();
     for changes in 1..=changes {
-        explored = explore(subject, Bounds { changes, ..bounds }, 1, &count)?;
+        explored = explore(subject, tested, Bounds { changes, ..bounds }, 1, &count)?;
     }
     unless_vacuous(explored)
 }
@@ -95,7 +102,8 @@ fn unless_vacuous(explored: Explored) -> Result<Explored, Violation> {
     Err(Violation { rule: EFFECT, history: Vec::new(), difference, scene: Box::default() })
 }
 
-/// Explores `histories` random histories of `bounds.changes` changes.
+/// Explores `histories` random histories of `bounds.changes` changes. It prints each rule that held, and the bounds, once
+/// per process.
 ///
 /// # Errors
 /// The first [`Violation`]; that of [`EFFECT`] if no change was made.
@@ -106,10 +114,11 @@ pub fn random<R: Replicated>(
     histories: u64,
 ) -> Result<Explored, Violation> {
     let ops = subject.ops();
+    let tested = &Tested::default();
     let mut rng = Rng::new(seed, "histories");
     let mut explored = Explored::default();
     for _ in 0..histories {
-        let mut history = History::new(subject);
+        let mut history = History::new(subject, tested);
         let changes = bounds.changes.min(CHANGES_MAX);
         // An operation without effect adds no change, so we retry. Limit the attempts, because no operation
         // may have an effect any more.
@@ -126,18 +135,23 @@ pub fn random<R: Replicated>(
         explored.histories += 1;
         explored.states += history.compared;
     }
-    unless_vacuous(explored)
+    unless_vacuous(explored)?;
+    let extent = || format!("holds in {} random histories", count(histories));
+    tested.summary(bounds).print_once("crdt::random", type_name::<R>(), &extent);
+    Ok(explored)
 }
 
 /// The maximum numbers of replicas and changes in a history that `from_bytes` decodes.
 const FROM_BYTES: Bounds = Bounds { replicas: 4, changes: 7 };
 
 /// Explores the history that these bytes describe: for each change the replica, what it has, and the operation.
+/// It prints each rule that held, and the bounds, once per process.
 ///
 /// # Errors
 /// The [`Violation`].
 pub fn from_bytes<R: Replicated>(subject: &R, bytes: &[u8]) -> Result<Explored, Violation> {
-    let (ops, mut history) = (subject.ops(), History::new(subject));
+    let tested = &Tested::default();
+    let (ops, mut history) = (subject.ops(), History::new(subject, tested));
     for choice in bytes.chunks_exact(3).take(FROM_BYTES.changes) {
         let [replica, past, op] = choice else { break };
         let replica = u64::from(*replica) % FROM_BYTES.replicas;
@@ -147,12 +161,16 @@ pub fn from_bytes<R: Replicated>(subject: &R, bytes: &[u8]) -> Result<Explored, 
             history.push(replica, past, op)?;
         }
     }
+    tested
+        .summary(FROM_BYTES)
+        .print_once("crdt::from_bytes", type_name::<R>(), &|| "an input holds".to_owned());
     Ok(Explored { histories: 1, states: history.compared })
 }
 
 /// Explores all histories of up to `bounds.changes` changes with some threads. Stops early if `stop` says so.
 pub(super) fn explore<R: Replicated>(
     subject: &R,
+    tested: &Tested,
     bounds: Bounds,
     threads: usize,
     stop: &Stop<'_>,
@@ -160,14 +178,14 @@ pub(super) fn explore<R: Replicated>(
     let ops = subject.ops();
     // Split the work among the threads by the first two changes of each history.
     let mut beginnings = Vec::new();
-    let mut history = History::new(subject);
+    let mut history = History::new(subject, tested);
     history.beginnings(&ops, bounds, &mut Vec::new(), &mut beginnings)?;
     let (next, total) = (AtomicUsize::new(0), Mutex::new(Ok(Explored::default())));
     std::thread::scope(|scope| {
         for _ in 0..threads.max(1) {
             scope.spawn(|| {
                 while let Some(beginning) = beginnings.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let found = History::new(subject).explore_from(beginning, &ops, bounds, stop);
+                    let found = History::new(subject, tested).explore_from(beginning, &ops, bounds, stop);
                     let Ok(mut total) = total.lock() else { return };
                     match (&mut *total, found) {
                         (Ok(total), Ok(found)) => {
@@ -204,6 +222,7 @@ struct Made<R: Replicated> {
 /// A history, with the replica state that results from each subset of its changes.
 struct History<'a, R: Replicated> {
     subject: &'a R,
+    tested: &'a Tested,
     changes: Vec<Made<R>>,
     /// The state for each subset of `changes`, indexed by the subset's bit mask.
     states: Vec<R::State>,
@@ -211,8 +230,8 @@ struct History<'a, R: Replicated> {
 }
 
 impl<'a, R: Replicated> History<'a, R> {
-    fn new(subject: &'a R) -> Self {
-        Self { subject, changes: Vec::new(), states: vec![R::State::default()], compared: 0 }
+    fn new(subject: &'a R, tested: &'a Tested) -> Self {
+        Self { subject, tested, changes: Vec::new(), states: vec![R::State::default()], compared: 0 }
     }
 
     /// The causal closure of `set`: its changes, and all changes that they had seen.
@@ -451,6 +470,7 @@ impl<'a, R: Replicated> History<'a, R> {
         else {
             return Ok(());
         };
+        self.tested.add(VIEW);
         let view = self.subject.view(state);
         if view == expected {
             return Ok(());
@@ -460,6 +480,7 @@ impl<'a, R: Replicated> History<'a, R> {
 
     fn require(&mut self, rule: &'static str, set: Set, state: &R::State) -> Result<(), Violation> {
         self.compared += 1;
+        self.tested.add(rule);
         match self.state(set) {
             Some(expected) if expected != state => Err(self.violation(
                 rule,

@@ -29,12 +29,13 @@ pub(crate) trait AnyRules: Send + Sync + 'static {
     /// A copy with empty caches, and without symmetry reduction.
     fn without_symmetry(&self) -> Box<dyn AnyRules>;
     fn is_lossless(&self) -> bool;
-    fn has_merged(&self) -> bool;
+    fn merge_note(&self) -> Option<&'static str>;
     /// The lines that the scope summary must have about these rules (see `world/notes.rs`).
     fn notes(&self) -> Vec<String>;
     fn note(&self, line: String);
 
     fn renamings(&self) -> Vec<Renaming>;
+    fn compares_only_swaps(&self) -> bool;
     fn renamed(&self, world: &AnyWorld, renaming: &Renaming) -> AnyWorld;
     fn for_each_step_key(&self, world: &AnyWorld, visit: &mut dyn FnMut(NodeId, u64));
     /// The worlds of [`Rules::for_each_outcome`].
@@ -85,6 +86,7 @@ pub(crate) trait AnyRules: Send + Sync + 'static {
     /// The notices that an action delivers, in words.
     fn notice_texts(&self, world: &AnyWorld, action: &AnyAction) -> Vec<String>;
     fn loses_by_merge(&self, world: &AnyWorld, action: &AnyAction) -> bool;
+    fn keeps_equal_messages(&self) -> bool;
     fn describe_world(&self, world: &AnyWorld) -> String;
     /// The spec's summary of a node's machine, which may be empty.
     fn summary(&self, world: &AnyWorld, id: NodeId) -> String;
@@ -165,9 +167,9 @@ impl dyn AnyRules {
         Remarks {
             skipped: self.claims_of_kind(skipped),
             notes: self.notes(),
-            has_merged: self.has_merged(),
+            merge_note: self.merge_note(),
             is_up_to_symmetry: !self.renamings().is_empty(),
-            is_printed: false,
+            ..Remarks::NONE
         }
     }
 }
@@ -235,8 +237,8 @@ impl<S: Spec> AnyRules for Rules<S> {
         self.is_lossless()
     }
 
-    fn has_merged(&self) -> bool {
-        self.has_merged()
+    fn merge_note(&self) -> Option<&'static str> {
+        self.merge_note()
     }
 
     fn notes(&self) -> Vec<String> {
@@ -249,6 +251,10 @@ impl<S: Spec> AnyRules for Rules<S> {
 
     fn renamings(&self) -> Vec<Renaming> {
         self.renamings()
+    }
+
+    fn compares_only_swaps(&self) -> bool {
+        self.compares_only_swaps()
     }
 
     fn renamed(&self, world: &AnyWorld, renaming: &Renaming) -> AnyWorld {
@@ -454,6 +460,10 @@ impl<S: Spec> AnyRules for Rules<S> {
 
     fn loses_by_merge(&self, world: &AnyWorld, action: &AnyAction) -> bool {
         self.loses_by_merge(world.typed(), &action.typed::<S>())
+    }
+
+    fn keeps_equal_messages(&self) -> bool {
+        self.spec().extensions().environment.keeps_equal_messages()
     }
 
     fn describe_world(&self, world: &AnyWorld) -> String {

@@ -18,14 +18,15 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use quorate::id::{NodeId, Permutation};
 
 use super::purity::REPEATABLE;
+use crate::basics::Kind;
 use crate::erased::{AnyRules, AnyTrace, AnyWorld};
 use crate::hash::Set;
 use crate::panics::{catch_panic, take_property_panic};
 use crate::per_thread::PerThread;
-use crate::report::Violation;
+use crate::report::{PropertyReport, Report, Violation};
 use crate::spec::Waiver;
 use crate::symmetry::Renaming;
-use crate::world::{Action, SEARCH_LIMITS, UNRENAMED_ORIGINS, Withheld, node_index};
+use crate::world::{Action, COMMON_PROPERTIES, SEARCH_LIMITS, UNRENAMED_ORIGINS, Withheld, node_index};
 
 /// A worker forgets the steps that it has seen when there are this many. `SymmetryGuard::known` still has them.
 const RECENT_STEPS_MAX: usize = 1 << 16;
@@ -78,9 +79,42 @@ impl SymmetryGuard {
         }
     }
 
+    /// Drops the reduction if the complete `report` would fail for a state that the search did not reach. The
+    /// property may single out a node, and hold only under names that the search has skipped.
+    ///
+    /// An unmet premise counts only if the world `is_alone`, because another world may meet it. A spec with
+    /// `Waiver::UnmetPremises` is never searched again for either reason.
+    pub(super) fn confirm_misses(&self, report: &Report, is_alone: bool) {
+        if !report.complete || self.rules.waives(Waiver::UnmetPremises) {
+            return;
+        }
+        let is_missed = |property: &&PropertyReport| match property.kind {
+            // A report also lists some gaps as `Sometimes` (see `gaps.rs`), and names don't matter to those.
+            Kind::Sometimes => {
+                !property.holds && self.rules.properties().any(|(name, _)| name == property.name)
+            }
+            Kind::Always | Kind::Eventually => {
+                is_alone && property.premise_met == Some(false) && !COMMON_PROPERTIES.contains(&property.name)
+            }
+        };
+        if let Some(missed) = report.properties.iter().find(is_missed) {
+            self.record(format!("a search with it did not reach \"{}\"", missed.name));
+        }
+    }
+
     /// Why the reduction must be dropped, as a line of the scope summary.
     pub(super) fn objection(&self) -> Option<String> {
         self.difference.get().map(|difference| format!("symmetry was not used, because {difference}"))
+    }
+
+    /// What the guard has left unverified, as a line of the scope summary of a search that kept the reduction.
+    pub(super) fn caveat(&self) -> String {
+        let sampled = if self.rules.compares_only_swaps() {
+            "properties and, with this many nodes, steps"
+        } else {
+            "properties"
+        };
+        format!("{sampled} were only sampled for symmetry")
     }
 
     fn record(&self, difference: String) {
@@ -226,7 +260,10 @@ pub(super) fn verified_in_advance(rules: Arc<dyn AnyRules>) -> Arc<dyn AnyRules>
             explorer.successors(&world, &mut found, &mut Withheld::new());
         }
     }
-    let Some(objection) = guard.objection() else { return rules };
+    let Some(objection) = guard.objection() else {
+        rules.note(guard.caveat());
+        return rules;
+    };
     let whole = rules.without_symmetry();
     whole.note(objection);
     whole.into()

@@ -271,7 +271,7 @@ impl StaterightModel {
     fn expand_unwatched(&self, world: &AnyWorld, successors: &mut Vec<AnyWorld>) {
         let mut seen = self.findings.seen.local();
         self.rules.successors(world, successors, &mut seen.withheld);
-        let findings = Some((seen.withheld.len(), self.rules.has_merged()));
+        let findings = Some((seen.withheld.len(), self.rules.merge_note().is_some()));
         if std::mem::replace(&mut seen.printed, findings) != findings {
             self.print_findings(&seen.withheld);
         }

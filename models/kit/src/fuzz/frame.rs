@@ -5,6 +5,7 @@ use quorate::id::{ClusterId, NodeId};
 use quorate::wire::frame::{self, Address, Decoder, Expected, FrameError, HEADER_LEN};
 
 use super::Outcome;
+use super::start::summarised;
 
 /// The largest frame body that the receiver accepts, in bytes.
 const BODY_MAX: u32 = 48;
@@ -27,35 +28,37 @@ const fn is_known_sender(sender: NodeId) -> bool {
 /// # Errors
 /// The violated property.
 pub fn frames(bytes: &[u8]) -> Outcome {
-    let mut u = Unstructured::new(bytes);
-    let Ok((chunk, stream)) = arbitrary_stream(&mut u) else { return Ok(0) };
-    let (expected, error) = reference_frames(&stream);
-    let mut decoder = Decoder::new(EXPECTED);
-    let (mut found, mut failed) = (Vec::new(), None);
-    for piece in stream.chunks(chunk) {
-        decoder.push(piece);
-        if decoder.pending() > HEADER_LEN + BODY_MAX as usize + chunk {
-            return Err(format!("{} bytes wait", decoder.pending()));
-        }
-        loop {
-            match decoder.poll(is_known_sender) {
-                Ok(Some(frame)) => {
-                    found.push((frame.address().sender, frame.body().to_vec()));
-                    check_reencoding(&frame.address(), frame.body(), frame.message().ok())?;
+    summarised::<Decoder, _>("fuzz::frames", "the decoder agrees with a reference", || {
+        let mut u = Unstructured::new(bytes);
+        let Ok((chunk, stream)) = arbitrary_stream(&mut u) else { return Ok(0) };
+        let (expected, error) = reference_frames(&stream);
+        let mut decoder = Decoder::new(EXPECTED);
+        let (mut found, mut failed) = (Vec::new(), None);
+        for piece in stream.chunks(chunk) {
+            decoder.push(piece);
+            if decoder.pending() > HEADER_LEN + BODY_MAX as usize + chunk {
+                return Err(format!("{} bytes wait", decoder.pending()));
+            }
+            loop {
+                match decoder.poll(is_known_sender) {
+                    Ok(Some(frame)) => {
+                        found.push((frame.address().sender, frame.body().to_vec()));
+                        check_reencoding(&frame.address(), frame.body(), frame.message().ok())?;
+                    }
+                    Ok(None) => break,
+                    Err(error) if failed.is_none_or(|before| before == error) => {
+                        failed = Some(error);
+                        break;
+                    }
+                    Err(error) => return Err(format!("{failed:?} became {error:?}")),
                 }
-                Ok(None) => break,
-                Err(error) if failed.is_none_or(|before| before == error) => {
-                    failed = Some(error);
-                    break;
-                }
-                Err(error) => return Err(format!("{failed:?} became {error:?}")),
             }
         }
-    }
-    if (&found, failed) != (&expected, error) {
-        return Err(format!("found {found:?}, {failed:?}; expected {expected:?}, {error:?}"));
-    }
-    Ok(found.len() as u64)
+        if (&found, failed) != (&expected, error) {
+            return Err(format!("found {found:?}, {failed:?}; expected {expected:?}, {error:?}"));
+        }
+        Ok(found.len() as u64)
+    })
 }
 
 /// Checks that a decoded message encodes to the same frame.

@@ -6,6 +6,7 @@ use arbitrary::{Result as Drawn, Unstructured};
 use quorate::durable::{ApplyError, DurableState, Image, Record};
 use quorate::id::{CellId, LogId};
 
+use super::start::summarised;
 use super::{Outcome, decode_mutated};
 
 /// Each cell and each entry holds a number.
@@ -19,37 +20,40 @@ const IDS: u8 = 3;
 /// # Errors
 /// The violated property.
 pub fn image(bytes: &[u8]) -> Outcome {
-    let mut u = Unstructured::new(bytes);
-    let (mut image, mut plain) = (Disk::default(), ReferenceDisk::default());
-    let mut applied = 0;
-    for _ in 0..bytes.len() {
-        let Ok(record) = record(&mut u, &plain) else { break };
-        if u.is_empty() {
-            break;
-        }
-        let (found, expected) = (image.apply(record.clone()), plain.apply(&record));
-        if found != expected {
-            return Err(format!("{found:?} instead of {expected:?} for {record:?}"));
-        }
-        plain.compare(&image).map_err(|what| format!("{what}, after {record:?}: {image:?}"))?;
-        applied += 1;
-    }
-    if let Some(mut read) = decode_mutated::<Disk>(bytes)? {
-        // A decoded image may contain anything. We only check that it is self-consistent, and that extreme
-        // records don't make it panic.
-        for log in (0..IDS).map(LogId) {
-            let entries = read.log(log).count() as u64;
-            if read.last_index(log).is_some() && entries == 0 {
-                return Err(format!("{log} has a last entry and none at all: {read:?}"));
+    summarised::<Disk, _>("fuzz::image", "the image agrees with a reference", || {
+        let mut u = Unstructured::new(bytes);
+        let (mut image, mut plain) = (Disk::default(), ReferenceDisk::default());
+        let mut applied = 0;
+        for _ in 0..bytes.len() {
+            let Ok(record) = record(&mut u, &plain) else { break };
+            if u.is_empty() {
+                break;
             }
-            for record in [Record::Discard { log, upto: u64::MAX - 1 }, Record::Truncate { log, from: 0 }] {
-                read.apply(record).map_err(|misfit| misfit.to_string())?;
+            let (found, expected) = (image.apply(record.clone()), plain.apply(&record));
+            if found != expected {
+                return Err(format!("{found:?} instead of {expected:?} for {record:?}"));
             }
-            _ = read.apply(Record::append(log, u64::MAX, 0));
+            plain.compare(&image).map_err(|what| format!("{what}, after {record:?}: {image:?}"))?;
+            applied += 1;
         }
-        applied += 1;
-    }
-    Ok(applied)
+        if let Some(mut read) = decode_mutated::<Disk>(bytes)? {
+            // A decoded image may contain anything. We only check that it is self-consistent, and that extreme
+            // records don't make it panic.
+            for log in (0..IDS).map(LogId) {
+                let entries = read.log(log).count() as u64;
+                if read.last_index(log).is_some() && entries == 0 {
+                    return Err(format!("{log} has a last entry and none at all: {read:?}"));
+                }
+                for record in [Record::Discard { log, upto: u64::MAX - 1 }, Record::Truncate { log, from: 0 }]
+                {
+                    read.apply(record).map_err(|misfit| misfit.to_string())?;
+                }
+                _ = read.apply(Record::append(log, u64::MAX, 0));
+            }
+            applied += 1;
+        }
+        Ok(applied)
+    })
 }
 
 /// Generates a record whose index is usually valid for the log in `plain`, or close to valid, so that we

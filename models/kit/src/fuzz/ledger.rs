@@ -12,6 +12,7 @@ use quorate::ledger::{Batch, Ledger, LedgerOf, Output, PendingEffect};
 use quorate::machine::{Context, Effect, EffectOf, InputOf, Machine, Release};
 use quorate::time::{Delay, Time};
 
+use super::start::summarised;
 use super::{Outcome, decode, decode_mutated};
 use reference::{ReferenceLedger, ReferenceTimers};
 
@@ -47,15 +48,17 @@ type Out = Output<u32, u32>;
 /// # Errors
 /// The violated property.
 pub fn ledger(bytes: &[u8]) -> Outcome {
-    let mut u = Unstructured::new(bytes);
-    let mut driver = Driver::default();
-    while !u.is_empty() {
-        let Ok(act) = driver.arbitrary_action(&mut u) else { break };
-        driver.act(&act).map_err(|what| format!("{what}, after {act:?}"))?;
-        driver.compare().map_err(|what| format!("{what}, after {act:?}"))?;
-    }
-    driver.finish()?;
-    Ok(driver.acts)
+    summarised::<LedgerOf<Numbered>, _>("fuzz::ledger", "the ledger agrees with a reference", || {
+        let mut u = Unstructured::new(bytes);
+        let mut driver = Driver::default();
+        while !u.is_empty() {
+            let Ok(act) = driver.arbitrary_action(&mut u) else { break };
+            driver.act(&act).map_err(|what| format!("{what}, after {act:?}"))?;
+            driver.compare().map_err(|what| format!("{what}, after {act:?}"))?;
+        }
+        driver.finish()?;
+        Ok(driver.acts)
+    })
 }
 
 /// Decodes a ledger, possibly after a few edits. A decoded ledger must be consistent, so that a driver can continue
@@ -64,33 +67,35 @@ pub fn ledger(bytes: &[u8]) -> Outcome {
 /// # Errors
 /// The violated property.
 pub fn ledger_state(bytes: &[u8]) -> Outcome {
-    let Some(mut read) = decode_mutated::<LedgerOf<Numbered>>(bytes)? else { return Ok(0) };
-    if matches!(read.pending().next(), Some(PendingEffect::Output(_))) {
-        return Err(format!("an output waits for nothing: {read:?}"));
-    }
-    let names: Vec<u8> = read.timers().iter().map(|(timer, _)| timer).collect();
-    if !names.is_sorted_by(|one, other| one < other) {
-        return Err(format!("a timer is set twice: {read:?}"));
-    }
-    let mut left = 0;
-    while read.next_output().is_some() {
-        left += 1;
-    }
-    while read.expire(Time(u64::MAX)).is_some() {}
-    let records = read.pending().filter(|held| matches!(held, PendingEffect::Record(_))).count();
-    let outputs = read.pending().count() - records;
-    // No batch can begin if nothing is pending, or if the ledger was encoded in the middle of a write, which
-    // then never completes. Otherwise one batch must cover all pending records, and release all outputs.
-    let Some(batch) = read.begin_batch(usize::MAX) else { return Ok(left + 1) };
-    if batch.records() != records || read.batch().count() != records {
-        return Err(format!("a batch of {} of {records} records", batch.records()));
-    }
-    read.complete(batch);
-    let released = std::iter::from_fn(|| read.next_output()).count();
-    if read.has_pending() || released != outputs {
-        return Err(format!("{released} of {outputs} outputs left after the last record"));
-    }
-    Ok(left + released as u64 + 1)
+    summarised::<LedgerOf<Numbered>, _>("fuzz::ledger_state", "a decoded ledger is consistent", || {
+        let Some(mut read) = decode_mutated::<LedgerOf<Numbered>>(bytes)? else { return Ok(0) };
+        if matches!(read.pending().next(), Some(PendingEffect::Output(_))) {
+            return Err(format!("an output waits for nothing: {read:?}"));
+        }
+        let names: Vec<u8> = read.timers().iter().map(|(timer, _)| timer).collect();
+        if !names.is_sorted_by(|one, other| one < other) {
+            return Err(format!("a timer is set twice: {read:?}"));
+        }
+        let mut left = 0;
+        while read.next_output().is_some() {
+            left += 1;
+        }
+        while read.expire(Time(u64::MAX)).is_some() {}
+        let records = read.pending().filter(|held| matches!(held, PendingEffect::Record(_))).count();
+        let outputs = read.pending().count() - records;
+        // No batch can begin if nothing is pending, or if the ledger was encoded in the middle of a write, which
+        // then never completes. Otherwise one batch must cover all pending records, and release all outputs.
+        let Some(batch) = read.begin_batch(usize::MAX) else { return Ok(left + 1) };
+        if batch.records() != records || read.batch().count() != records {
+            return Err(format!("a batch of {} of {records} records", batch.records()));
+        }
+        read.complete(batch);
+        let released = std::iter::from_fn(|| read.next_output()).count();
+        if read.has_pending() || released != outputs {
+            return Err(format!("{released} of {outputs} outputs left after the last record"));
+        }
+        Ok(left + released as u64 + 1)
+    })
 }
 
 /// An action of the machine or of its driver.

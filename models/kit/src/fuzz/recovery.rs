@@ -7,7 +7,7 @@ use quorate::machine::RecordOf;
 
 use super::Tally;
 use super::events::record;
-use super::start::{WITH_DISK, run_target};
+use super::start::{checked_with_disk, run_target};
 use super::steps::{DiskOrigin, Harness};
 use super::subject::{DiskOf, MachineOf, Subject, recover};
 
@@ -32,7 +32,7 @@ where
     DiskOf<S>: for<'a> Arbitrary<'a>,
     RecordOf<MachineOf<S>>: for<'a> Arbitrary<'a>,
 {
-    run_target::<S, _>("fuzz::recovery", WITH_DISK, &|| {
+    run_target::<S, _>("fuzz::recovery", checked_with_disk, &|| {
         let mut u = Unstructured::new(bytes);
         let Ok((subject, disk, applied)) = arbitrary_foreign_disk::<S>(&mut u) else { return Ok(None) };
         let disk = visible_to_recovery::<S>(&disk);

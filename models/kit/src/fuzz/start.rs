@@ -7,10 +7,10 @@ use std::sync::{Mutex, PoisonError};
 
 use arbitrary::Unstructured;
 
+use super::Tally;
 use super::events::explained;
 use super::subject::{Subject, recover};
-use crate::basics::Bounds;
-use crate::scope_summary::ScopeSummary;
+use crate::scope_summary::{print_claims_once, quietly};
 use crate::simulate::Rng;
 
 /// How many random inputs `check_drawable` tries. If one input in 500 gives a valid configuration, the chance
@@ -19,30 +19,44 @@ const PROBES: u64 = 1 << 14;
 const PROBE_BYTES: usize = 512;
 
 const NO_PANIC: &str = "the machine does not panic";
-const INVARIANTS: &str = "the invariants of the subject hold";
+const INVARIANTS: &str = "the invariants of the subject hold, if it has any";
 /// What a target checks if it only steps a machine.
 pub(super) const OF_MACHINE: &[&str] = &[NO_PANIC, INVARIANTS];
-/// What a target checks if it also has a disk and crashes.
-pub(super) const WITH_DISK: &[&str] = &[
-    NO_PANIC,
-    INVARIANTS,
-    "recovery restores what was persisted",
-    "each request with a key is answered once",
-];
+const RECOVERY: &str = "recovery restores what was persisted";
+const ANSWERS: &str = "each request with a key is answered once";
+
+/// What a target with a disk and crashes has checked in the run of this `tally`.
+pub(super) const fn checked_with_disk(tally: &Tally) -> &'static [&'static str] {
+    if tally.requests == 0 {
+        &[NO_PANIC, INVARIANTS, RECOVERY]
+    } else {
+        &[NO_PANIC, INVARIANTS, RECOVERY, ANSWERS]
+    }
+}
+
+/// Runs one input of a `target` without a machine, and prints its `claim` about `T` after the first pass.
+pub(super) fn summarised<T, R>(
+    target: &'static str,
+    claim: &'static str,
+    run: impl FnOnce() -> Result<R, String>,
+) -> Result<R, String> {
+    let passed = quietly(run)?;
+    print_claims_once(target, type_name::<T>(), &[claim], &|| "an input holds".to_owned());
+    Ok(passed)
+}
 
 /// Runs one input of a fuzz target, and adds the list of events to any failure. `run` returns `None` if the
 /// input does not produce a machine. We then check that some other input does.
 ///
-/// After the first input that passes, prints the name of the `target` and what it has `checked`.
+/// After an input that passes, prints the name of the `target` and what it has `checked` for the first time.
 pub(super) fn run_target<S: Subject, T: Default>(
     target: &'static str,
-    checked: &[&'static str],
+    checked: fn(&T) -> &'static [&'static str],
     run: &dyn Fn() -> Result<Option<T>, String>,
 ) -> Result<T, String> {
-    match explained(run)? {
+    match quietly(|| explained(run))? {
         Some(reached) => {
-            let summary = ScopeSummary::of_invariants(checked, &Bounds::new());
-            summary.print_once(target, type_name::<S>(), &|| "an input holds".to_owned());
+            print_claims_once(target, type_name::<S>(), checked(&reached), &|| "an input holds".to_owned());
             Ok(reached)
         }
         None => check_drawable::<S>().map(|()| T::default()),

@@ -28,7 +28,7 @@ pub fn state<S: Subject>(bytes: &[u8]) -> Outcome
 where
     MachineOf<S>: Data,
 {
-    run_target::<S, _>("fuzz::state", OF_MACHINE, &|| {
+    run_target::<S, _>("fuzz::state", |_| OF_MACHINE, &|| {
         let mut u = Unstructured::new(bytes);
         let Ok(subject) = S::arbitrary(&mut u) else { return Ok(None) };
         let rest = u.take_rest();
@@ -52,7 +52,7 @@ where
 /// # Panics
 /// If the machine panics. The message lists the events too.
 pub fn inputs<S: Subject<Machine: Debug>>(bytes: &[u8]) -> Outcome {
-    run_target::<S, _>("fuzz::inputs", OF_MACHINE, &|| {
+    run_target::<S, _>("fuzz::inputs", |_| OF_MACHINE, &|| {
         let mut u = Unstructured::new(bytes);
         let Ok(subject) = S::arbitrary(&mut u) else { return Ok(None) };
         let Ok((machine, now)) = arbitrary_machine(&subject, &mut u) else { return Ok(None) };

@@ -13,7 +13,7 @@ use quorate::time::Time;
 
 use super::circumstances::Circumstances;
 use super::events::{self, record_input};
-use super::start::{WITH_DISK, run_target};
+use super::start::{checked_with_disk, run_target};
 use super::subject::{DiskOf, MachineOf, Subject, draw_input, label, recover};
 
 /// At the end of a run, the maximum number of queued inputs and request timeouts that we deliver while
@@ -77,7 +77,7 @@ impl From<Tally> for u64 {
 /// # Panics
 /// If the machine panics: that violates its first guarantee. The message lists the events too.
 pub fn steps<S: Subject>(bytes: &[u8]) -> Result<Tally, String> {
-    run_target::<S, _>("fuzz::steps", WITH_DISK, &|| {
+    run_target::<S, _>("fuzz::steps", checked_with_disk, &|| {
         let mut u = Unstructured::new(bytes);
         let Ok((subject, (disk, applied))) = arbitrary_start::<S>(&mut u) else { return Ok(None) };
         Harness::start(&subject, disk, applied, DiskOrigin::Own, &u)?.run(&mut u).map(Some)
@@ -92,8 +92,9 @@ fn arbitrary_start<S: Subject>(u: &mut Unstructured<'_>) -> Drawn<(S, (DiskOf<S>
 
 /// The next event.
 enum Event<I> {
-    /// The machine receives an input, at this time and with these results of its first two choices.
-    Input(I, Time, [u32; 2]),
+    /// The machine receives an input, at this time and with these results of its first two choices. Without
+    /// them, `Circumstances` generates all choices.
+    Input(I, Time, Option<[u32; 2]>),
     /// The machine receives the next input from its own driver.
     Inbox,
     /// Up to this many records become durable.
@@ -193,11 +194,11 @@ impl<'s, S: Subject> Harness<'s, S> {
             10..=16 => Event::Inbox,
             17 => {
                 let (now, choices) = u.arbitrary()?;
-                Event::Input(draw_input(self.subject, &self.machine, u)?, Time(now), choices)
+                Event::Input(draw_input(self.subject, &self.machine, u)?, Time(now), Some(choices))
             }
             _ => {
                 let now = Time(self.now.0.saturating_add(u.int_in_range(0..=7)?));
-                Event::Input(draw_input(self.subject, &self.machine, u)?, now, [0; 2])
+                Event::Input(draw_input(self.subject, &self.machine, u)?, now, None)
             }
         })
     }
@@ -218,7 +219,7 @@ impl<'s, S: Subject> Harness<'s, S> {
                     self.tally.requests += 1;
                     *self.awaited.entry(ticket).or_default() += 1;
                 }
-                self.step(input, &choices)
+                self.step(input, choices.as_slice().as_flattened())
             }
             Event::Inbox => match self.inbox.pop_front() {
                 Some(input) => self.step(input, &[]),

@@ -9,7 +9,7 @@
 use super::accesses::{Accesses, Edges, Role, Source, accesses, cycle, strongly_connected_components};
 use super::linearizable::HistoryOf;
 use super::object::Sequential;
-use super::verdict::{Undecided, UnsupportedHistory, Verdict};
+use super::verdict::{Undecided, UnsupportedHistory, Verdict, summarised};
 use crate::hash::Map;
 
 /// The kind of causal consistency. The names, and the patterns that violate each kind, are from Bouajjani et al. 2017,
@@ -47,10 +47,16 @@ pub fn causal<S: Sequential>(
     let Some(past) = HappensBefore::of(&found) else {
         return Ok(Verdict::Undecided(Undecided::Budget { key: None }));
     };
-    Ok(past.find_violation(causality).map_or(Verdict::Holds, |(because, shown)| {
-        Verdict::Violated(found.violation(because, shown, |fewer| {
-            Some(HappensBefore::of(fewer)?.find_violation(causality).is_some())
-        }))
+    let claim = match causality {
+        Causality::Weak => "weak causal consistency",
+        Causality::Convergent => "causal convergence",
+    };
+    Ok(summarised::<S>(claim, history, || {
+        past.find_violation(causality).map_or(Verdict::Holds, |(because, shown)| {
+            Verdict::Violated(found.violation(because, shown, |fewer| {
+                Some(HappensBefore::of(fewer)?.find_violation(causality).is_some())
+            }))
+        })
     }))
 }
 

@@ -4,7 +4,7 @@ use super::call::Key;
 use super::linearizable::{Decision, HistoryOf, by_key, decide, explanation, task};
 use super::object::Sequential;
 use super::search::{Task, TaskOf};
-use super::verdict::{Undecided, Verdict, Violation};
+use super::verdict::{Undecided, Verdict, Violation, summarised};
 
 const DIFFERENT: &str = "after the last update, these reads returned different outcomes:";
 const LOST: &str = "no order of the acknowledged updates explains what was read after them:";
@@ -21,22 +21,26 @@ pub fn convergent<S: Sequential>(
     quiet: Option<u64>,
     budget: u64,
 ) -> Verdict {
-    let Some(objects) = by_key(history) else { return Verdict::Undecided(Undecided::Budget { key: None }) };
-    let updates = history.calls().iter().filter(|call| !spec.is_read(&call.operation, None));
-    let last = updates.map(|call| call.returned().map_or(call.called, |(at, _)| at)).max();
-    let quiet = quiet.or(last).unwrap_or(0);
-    let mut undecided = None;
-    for (key, calls) in objects {
-        let tasks: Vec<TaskOf<'_, S>> = calls.iter().filter_map(|at| task::<S>(history, *at)).collect();
-        match converges(spec, key, &tasks, quiet, budget) {
-            Verdict::Holds => {}
-            Verdict::Violated(violation) => return Verdict::Violated(violation),
-            Verdict::Undecided(why) => {
-                undecided.get_or_insert(why);
+    summarised::<S>("convergence", history, || {
+        let Some(objects) = by_key(history) else {
+            return Verdict::Undecided(Undecided::Budget { key: None });
+        };
+        let updates = history.calls().iter().filter(|call| !spec.is_read(&call.operation, None));
+        let last = updates.map(|call| call.returned().map_or(call.called, |(at, _)| at)).max();
+        let quiet = quiet.or(last).unwrap_or(0);
+        let mut undecided = None;
+        for (key, calls) in objects {
+            let tasks: Vec<TaskOf<'_, S>> = calls.iter().filter_map(|at| task::<S>(history, *at)).collect();
+            match converges(spec, key, &tasks, quiet, budget) {
+                Verdict::Holds => {}
+                Verdict::Violated(violation) => return Verdict::Violated(violation),
+                Verdict::Undecided(why) => {
+                    undecided.get_or_insert(why);
+                }
             }
         }
-    }
-    undecided.map_or(Verdict::Holds, Verdict::Undecided)
+        undecided.map_or(Verdict::Holds, Verdict::Undecided)
+    })
 }
 
 /// Checks convergence for the calls on one object. Reads that were called after `quiet` are its final reads.

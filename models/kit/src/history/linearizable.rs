@@ -6,7 +6,7 @@ use super::call::{Call, History, Key};
 use super::object::Sequential;
 use super::search::{SearchResult, Task, TaskOf, search};
 use super::shrink::shrink;
-use super::verdict::{Undecided, Verdict, Violation};
+use super::verdict::{Undecided, Verdict, Violation, summarised};
 use super::zones::{Clusters, clusters};
 use crate::hash::Map;
 
@@ -31,23 +31,27 @@ pub type HistoryOf<S> = History<<S as Sequential>::Operation, <S as Sequential>:
 /// Objects are checked separately: a history is linearizable if its part for each object is (Herlihy and Wing 1990,
 /// theorem 1; Horn and Kroening 2015). `budget` is the number of configurations to try for each object.
 pub fn linearizable<S: Sequential>(spec: &S, history: &HistoryOf<S>, budget: u64) -> Verdict {
-    let mut undecided = None;
-    let Some(objects) = by_key(history) else { return Verdict::Undecided(Undecided::Budget { key: None }) };
-    let mut tasks: Vec<TaskOf<'_, S>> = Vec::new();
-    for (key, calls) in objects {
-        tasks.clear();
-        tasks.extend(calls.iter().filter_map(|at| task::<S>(history, *at)));
-        match decide(spec, &tasks, &mut { budget }) {
-            Decision::Explained => {}
-            Decision::Unexplained { calls } => {
-                return Verdict::Violated(explanation(spec, &tasks, calls, BECAUSE));
-            }
-            Decision::OutOfBudget => {
-                undecided.get_or_insert(Undecided::Budget { key: Some(key) });
+    summarised::<S>("linearizability", history, || {
+        let mut undecided = None;
+        let Some(objects) = by_key(history) else {
+            return Verdict::Undecided(Undecided::Budget { key: None });
+        };
+        let mut tasks: Vec<TaskOf<'_, S>> = Vec::new();
+        for (key, calls) in objects {
+            tasks.clear();
+            tasks.extend(calls.iter().filter_map(|at| task::<S>(history, *at)));
+            match decide(spec, &tasks, &mut { budget }) {
+                Decision::Explained => {}
+                Decision::Unexplained { calls } => {
+                    return Verdict::Violated(explanation(spec, &tasks, calls, BECAUSE));
+                }
+                Decision::OutOfBudget => {
+                    undecided.get_or_insert(Undecided::Budget { key: Some(key) });
+                }
             }
         }
-    }
-    undecided.map_or(Verdict::Holds, Verdict::Undecided)
+        undecided.map_or(Verdict::Holds, Verdict::Undecided)
+    })
 }
 
 /// The calls of each object, ordered by key. `None` if there are more calls than fit 32 bits.

@@ -13,7 +13,7 @@ use super::causal::{Causality, causal};
 use super::linearizable::{HistoryOf, linearizable};
 use super::object::{Sequential, Step};
 use super::shrink::shrink;
-use super::verdict::{Undecided, Verdict, Violation};
+use super::verdict::{Undecided, Verdict, Violation, summarised};
 use crate::hash::{Map, Set};
 
 /// When we shrink a violation, the number of configurations that the search may try for one candidate set of
@@ -27,18 +27,20 @@ const BECAUSE: &str = "no order of these calls that keeps to each client's own e
 ///
 /// `budget` is the number of configurations to try.
 pub fn sequential<S: Sequential>(spec: &S, history: &HistoryOf<S>, budget: u64) -> Verdict {
-    if has_increasing_times(history) && linearizable(spec, history, budget / 2).holds() {
-        return Verdict::Holds;
-    }
-    if let Ok(verdict @ Verdict::Violated(_)) = causal(spec, history, Causality::Convergent) {
-        return verdict;
-    }
-    let all: Vec<u32> = (0..u32::try_from(history.calls().len()).unwrap_or(u32::MAX)).collect();
-    match Search::new(spec, history, &all).run(&mut { budget }) {
-        Some(true) => Verdict::Holds,
-        Some(false) => Verdict::Violated(explanation(spec, history)),
-        None => Verdict::Undecided(Undecided::Budget { key: None }),
-    }
+    summarised::<S>("sequential consistency", history, || {
+        if has_increasing_times(history) && linearizable(spec, history, budget / 2).holds() {
+            return Verdict::Holds;
+        }
+        if let Ok(verdict @ Verdict::Violated(_)) = causal(spec, history, Causality::Convergent) {
+            return verdict;
+        }
+        let all: Vec<u32> = (0..u32::try_from(history.calls().len()).unwrap_or(u32::MAX)).collect();
+        match Search::new(spec, history, &all).run(&mut { budget }) {
+            Some(true) => Verdict::Holds,
+            Some(false) => Verdict::Violated(explanation(spec, history)),
+            None => Verdict::Undecided(Undecided::Budget { key: None }),
+        }
+    })
 }
 
 /// Whether each client's next call begins strictly after its previous answer. Only then does a linearizable

@@ -20,7 +20,7 @@
 use super::accesses::{Accesses, Edges, Role, Source, accesses, cycle, strongly_connected_components};
 use super::linearizable::HistoryOf;
 use super::object::Sequential;
-use super::verdict::{UnsupportedHistory, Verdict};
+use super::verdict::{UnsupportedHistory, Verdict, summarised};
 use crate::hash::Map;
 
 /// A session guarantee.
@@ -74,14 +74,14 @@ pub fn session<S: Sequential>(
     guarantee: Guarantee,
 ) -> Result<Verdict, UnsupportedHistory> {
     let found = accesses(spec, history)?;
-    Ok(match VersionOrder::new(&found, guarantee).check() {
+    Ok(summarised::<S>(guarantee.name(), history, || match VersionOrder::new(&found, guarantee).check() {
         Ok(()) => Verdict::Holds,
         Err((because, shown)) => {
             Verdict::Violated(found.violation(because, shown, |fewer| {
                 Some(VersionOrder::new(fewer, guarantee).check().is_err())
             }))
         }
-    })
+    }))
 }
 
 /// Why a guarantee is violated, and the accesses that show it.

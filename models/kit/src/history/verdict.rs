@@ -1,8 +1,13 @@
 //! The verdict of a check, and the explanation of a violation.
 
+use std::any::type_name;
 use std::fmt;
 
 use super::call::{Answer, Call, History, Key};
+use super::linearizable::HistoryOf;
+use super::object::Sequential;
+use crate::numbers::count_noun;
+use crate::scope_summary::{print_claims_once, quietly};
 
 /// The verdict of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,6 +36,22 @@ impl Verdict {
             _ => None,
         }
     }
+}
+
+/// Runs the `check` of `history`, and prints its `claim` the first time that it holds for an object of type `S`.
+pub(super) fn summarised<S: Sequential>(
+    claim: &'static str,
+    history: &HistoryOf<S>,
+    check: impl FnOnce() -> Verdict,
+) -> Verdict {
+    let verdict = quietly(check);
+    if verdict.holds() {
+        print_claims_once("a history", type_name::<S>(), &[claim], &|| {
+            let unknown = history.calls().iter().filter(|call| call.returned().is_none()).count();
+            format!("holds for {}, {unknown} of unknown outcome", count_noun(history.calls().len(), "call"))
+        });
+    }
+    verdict
 }
 
 /// Why a check could not decide.

@@ -137,7 +137,11 @@ impl dyn AnyRules {
             let _ = write!(line, "  ({})", notices.join("; "));
         }
         if self.loses_by_merge(before, action) {
-            line.push_str("  (its message merges with an equal one: see `keeps_equal_messages`)");
+            line.push_str(if self.keeps_equal_messages() {
+                "  (its message merges with an equal one that waits for the same fsync, as in a real node)"
+            } else {
+                "  (its message merges with an equal one: see `keeps_equal_messages`)"
+            });
         }
         if let Some(property) = after.violated_property() {
             let _ = write!(line, "  (violates \"{property}\")");

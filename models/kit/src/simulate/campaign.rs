@@ -10,6 +10,8 @@ use super::digest::TraceHash;
 use super::record::Tally;
 use super::run::{ExplainedFailure, Options, SeedFailure, SeedReport, Simulation};
 use crate::coverage::Coverage;
+use crate::numbers::count;
+use crate::scope_summary::{SKIPPED_BY_SIMULATION, ScopeSummary};
 
 /// The default number of failing seeds that are explained, the first ones: enough to see whether they share a cause.
 pub const EXPLAINED_MAX: usize = 20;
@@ -179,7 +181,23 @@ impl Report {
 ///
 /// With [`Campaign::fail_fast`], the number of threads affects which seeds after the first failing one are run, but not
 /// which seed is the first to fail.
+///
+/// If the campaign is complete and no seed fails, it prints a summary of its scope.
 pub fn campaign(
+    simulation: &dyn Simulation,
+    campaign: &Campaign,
+    done: &AtomicU64,
+    stop: &AtomicBool,
+) -> Report {
+    let report = run_quietly(simulation, campaign, done, stop);
+    if report.complete && report.failures.is_empty() {
+        print_summary(simulation, campaign);
+    }
+    report
+}
+
+/// As [`campaign()`], without the summary.
+pub(crate) fn run_quietly(
     simulation: &dyn Simulation,
     campaign: &Campaign,
     done: &AtomicU64,
@@ -216,6 +234,25 @@ pub fn campaign(
     report.explained = explain(simulation, campaign, &report.failures, stop);
     report.elapsed = began.elapsed();
     report
+}
+
+/// Prints the summary of a campaign that has passed.
+fn print_summary(simulation: &dyn Simulation, campaign: &Campaign) {
+    let mut checked = Vec::new();
+    for name in (0..campaign.len()).flat_map(|at| simulation.safety_properties(campaign.seed(at))) {
+        if !checked.contains(&name) {
+            checked.push(name);
+        }
+    }
+    // A `Simulation` that names no property may have no spec, and we don't know what it checks.
+    let has_spec = !checked.is_empty();
+    checked.extend(has_spec.then_some("the protocol settles after the faults end"));
+    let mut summary =
+        ScopeSummary::of_invariants(&checked, &[("events", Some(campaign.options.events))].into());
+    if has_spec {
+        summary.note(SKIPPED_BY_SIMULATION.to_owned());
+    }
+    summary.print(&format!("the simulation holds for {} seeds", count(campaign.len())));
 }
 
 /// Explains the first failing seeds, in order, with shortened traces.

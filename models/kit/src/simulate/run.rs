@@ -111,6 +111,12 @@ pub trait Simulation: Send + Sync {
         Vec::new()
     }
 
+    /// The names of the safety properties that a run of this seed checks, for the summary of a campaign.
+    fn safety_properties(&self, seed: u64) -> Vec<&'static str> {
+        let _ = seed;
+        Vec::new()
+    }
+
     /// The rules under which the trace files of a run are replayed. `parameters` is the spec in the file's header.
     ///
     /// # Errors
@@ -153,6 +159,11 @@ impl<S: Simulated> Simulation for Seeds<S> {
 
     fn must_reach(&self, seed: u64) -> Vec<&'static str> {
         self.spec(seed).must_reach().iter().map(|(name, _)| *name).collect()
+    }
+
+    fn safety_properties(&self, seed: u64) -> Vec<&'static str> {
+        let claims = self.rules(seed).erased().claims_of_kind(crate::basics::Kind::Always);
+        claims.into_iter().map(|(name, _)| name).collect()
     }
 
     fn replayer(&self, parameters: serde_json::Value) -> Result<Box<dyn Replayer>, serde_json::Error> {

@@ -100,7 +100,7 @@ pub trait Environment<S: Spec> {
     /// [`faults_are_invisible`](super::ReductionClaims::faults_are_invisible).
     ///
     /// One merge remains, because real nodes have it too: the [ledger](quorate::ledger) drops a message if the last effect
-    /// that waits for an fsync is an equal message. Number your messages if that must not happen.
+    /// that waits for an fsync is an equal message. The summary reports that too. Number your messages if it must not happen.
     fn keeps_equal_messages(&self) -> bool {
         false
     }

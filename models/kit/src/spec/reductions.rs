@@ -20,12 +20,13 @@ pub trait ReductionClaims<S: Spec> {
     /// [origin](quorate::machine::Machine::origin) of a message is not renamed, so it must not depend on a name.
     ///
     /// A search compares each step that it has not seen before with the same step of renamed nodes. If they differ, it starts
-    /// again without the reduction, and its summary says so. It tries all renamings if there are at most 24, and otherwise
-    /// each swap of two nodes.
+    /// again without the reduction, and its summary says so. It tries all renamings if there are at most 720, as for six
+    /// nodes. Beyond that it only swaps two nodes, which can miss a bug of one link, and the summary says that too.
     ///
     /// Properties of states, [`requests`](Spec::requests) and [`check_transition`](Spec::check_transition) read the whole
     /// world, and are compared only in the states that have a new step. If they treat one node differently, the reduction
-    /// can still hide a bug.
+    /// can still hide a bug. If the search misses a `sometimes` property, it starts again without the reduction before it
+    /// fails, unless the spec has [`UnmetPremises`](super::Waiver::UnmetPremises).
     fn is_symmetric(&self) -> bool {
         false
     }

@@ -61,6 +61,10 @@ impl Simulation for OnRaft {
         self.seeds.explain(seed, options)
     }
 
+    fn safety_properties(&self, seed: u64) -> Vec<&'static str> {
+        self.seeds.safety_properties(seed)
+    }
+
     fn replayer(&self, parameters: serde_json::Value) -> Result<Box<dyn Replayer>, serde_json::Error> {
         Ok(Box::new(rules(ModelSpec::cluster(self.sample, serde_json::from_value(parameters)?))))
     }

@@ -20,7 +20,7 @@ pub(crate) struct AppliedAction<S: Spec> {
 }
 
 impl<S: Spec> AppliedAction<S> {
-    pub(super) fn sends(&self) -> &[Sent<S>] {
+    pub(crate) fn sends(&self) -> &[Sent<S>] {
         self.transition.as_ref().map_or(&[], |passage| passage.sends())
     }
 

@@ -183,20 +183,24 @@ impl<S: Spec> Rules<S> {
         kept: usize,
         scripts_max: u32,
     ) -> Arc<Vec<Script>> {
-        let enumerate = || {
-            let recovered = self.node_after_crash(id, node, kept);
+        let recover = || self.node_after_crash(id, node, kept).unwrap_or_else(|| Node::clone(node));
+        let enumerate = |recovered: &Node<S>| {
             let mut scripts = Vec::new();
-            let node = recovered.as_ref().unwrap_or(node);
-            self.for_each_script(node, scripts_max, || Input::Start, |script| scripts.push(script));
+            self.for_each_script(recovered, scripts_max, || Input::Start, |script| scripts.push(script));
             Arc::new(scripts)
         };
         // A walk lists the crashes of all nodes before each action, but the action changes only one node. So
         // it would spend most of its time here without a cache. The lists of a search can be too long to keep.
         if scripts_max != WALK_SCRIPTS_MAX {
-            return enumerate();
+            return enumerate(&recover());
         }
-        let key = (node.fingerprint(), kept as u64);
-        self.step_cache.local().restart_scripts.get_or_insert_with(key, RESTARTS_CACHED, enumerate)
+        let cache = &mut *self.step_cache.local();
+        cache.restart_scripts.get_or_insert_with((node.fingerprint(), kept as u64), RESTARTS_CACHED, || {
+            // Most steps leave the disk alone, so the node recovers to a state that we have seen before.
+            let recovered = Frozen::new(recover());
+            let key = recovered.fingerprint();
+            cache.start_scripts.get_or_insert_with(key, RESTARTS_CACHED, || enumerate(&recovered))
+        })
     }
 
     /// Adds an action for each operator mistake with which node `id` can be restarted. Adds none, and counts

@@ -7,6 +7,10 @@ use std::sync::{Mutex, PoisonError};
 use super::Rules;
 use crate::spec::Spec;
 
+const MERGED: &str =
+    "equal messages in flight were merged into one; `Environment::keeps_equal_messages` keeps both";
+const MERGED_IN_LEDGER: &str = "equal messages that waited for one fsync were merged into one, as in a real node; number them to keep both";
+
 #[derive(Default)]
 pub(crate) struct Notes {
     has_merged: AtomicBool,
@@ -34,13 +38,13 @@ impl Notes {
 }
 
 impl<S: Spec> Rules<S> {
-    /// Whether equal messages have merged, and that may have hidden some behaviour.
-    pub(crate) fn has_merged(&self) -> bool {
+    /// The line of the summary about equal messages, if some have merged and that may have hidden some behaviour.
+    pub(crate) fn merge_note(&self) -> Option<&'static str> {
         // If the network can lose and duplicate any number of messages, the merged one can arrive as often as
-        // both could. If the spec keeps equal messages, only the ledger merges them, as in a real node.
-        let is_harmless =
-            self.keeps_equal_messages || (self.limits.duplicates.is_none() && !self.is_lossless());
-        self.notes.has_merged.load(Ordering::Relaxed) && !is_harmless
+        // both could.
+        let is_harmless = self.limits.duplicates.is_none() && !self.is_lossless();
+        let note = if self.keeps_equal_messages { MERGED_IN_LEDGER } else { MERGED };
+        (self.notes.has_merged.load(Ordering::Relaxed) && !is_harmless).then_some(note)
     }
 
     /// Whether the network never loses a message. A simulation injects losses whatever the spec says.

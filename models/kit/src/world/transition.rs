@@ -46,6 +46,8 @@ pub(crate) struct StepCache {
     steps: Cache<(u64, u64), Result<Shared, Refused>>,
     /// The scripts of the `Start` step after a crash, by the fingerprint of the node and the crash point.
     pub(super) restart_scripts: Cache<(u64, u64), Arc<Vec<Script>>>,
+    /// The same scripts, by the fingerprint of the recovered node.
+    pub(super) start_scripts: Cache<u64, Arc<Vec<Script>>>,
     pub(super) interner: Interner,
     pub(super) tally: CoverageCounter,
 }

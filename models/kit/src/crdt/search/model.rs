@@ -1,10 +1,11 @@
 //! The histories of a type as a stateright model: a state is a history, and an action adds one change.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use stateright::{Checker, Model, Property};
 
-use super::{Bounds, Choice, Explored, History, Replicated, Violation, unless_vacuous};
+use super::{Bounds, Choice, Explored, History, Replicated, Tested, Violation, unless_vacuous};
 use crate::engine::Progress;
 use crate::explore::poll;
 use crate::usage::is_memory_nearly_full;
@@ -14,12 +15,13 @@ const RULES: &str = "the rules of a replicated type";
 /// Explores all histories within `bounds` by stateright's breadth-first search, so that a violating one is a shortest one.
 pub(in crate::crdt) fn explore<R: Replicated>(
     subject: R,
+    tested: Arc<Tested>,
     bounds: Bounds,
     progress: &Progress,
 ) -> Result<Explored, Violation> {
     let ops = subject.ops();
     let mut checker =
-        Histories { subject, ops, bounds, is_stopped: AtomicBool::new(false) }.checker().spawn_bfs();
+        Histories { subject, tested, ops, bounds, is_stopped: AtomicBool::new(false) }.checker().spawn_bfs();
     for worker in checker.handles() {
         poll(&mut || {
             progress.unique.store(checker.unique_state_count() as u64, Ordering::Relaxed);
@@ -34,8 +36,8 @@ pub(in crate::crdt) fn explore<R: Replicated>(
         bounds.changes
     );
     if let Some(path) = checker.discovery(RULES) {
-        let Histories { subject, ops, .. } = checker.model();
-        let replayed = History::new(subject).replay(&path.last_state().choices, ops);
+        let Histories { subject, tested, ops, .. } = checker.model();
+        let replayed = History::new(subject, tested).replay(&path.last_state().choices, ops);
         return Err(replayed.expect_err("a history violated a rule only once: the type is not deterministic"));
     }
     // Subtract the initial state, which is the empty history.
@@ -45,6 +47,7 @@ pub(in crate::crdt) fn explore<R: Replicated>(
 
 struct Histories<R: Replicated> {
     subject: R,
+    tested: Arc<Tested>,
     ops: Vec<R::Op>,
     bounds: Bounds,
     is_stopped: AtomicBool,
@@ -73,7 +76,7 @@ impl<R: Replicated> Model for Histories<R> {
         {
             return;
         }
-        let mut history = History::new(&self.subject);
+        let mut history = History::new(&self.subject, &self.tested);
         if history.replay(&state.choices, &self.ops).is_err() {
             return actions.push(Checked { violates: true, ..state.clone() });
         }
