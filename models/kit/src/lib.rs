@@ -72,6 +72,7 @@ mod panics;
 mod per_thread;
 pub mod planted;
 pub mod prelude;
+mod quiet;
 mod registry;
 mod replay;
 mod report;

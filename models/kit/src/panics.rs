@@ -6,7 +6,7 @@ use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Once;
 
-use crate::scope_summary::quietly;
+use crate::quiet::quietly;
 
 thread_local! {
     static QUIET: Cell<bool> = const { Cell::new(false) };

@@ -3,7 +3,6 @@
 //!
 //! Tests, the terminal, and the Markdown and HTML reports all show the lines of a [`ScopeSummary`].
 
-use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write as _};
 use std::sync::{Mutex, PoisonError};
@@ -12,6 +11,7 @@ use std::thread;
 use crate::basics::{Bounds, Kind};
 use crate::erased::AnyRules;
 use crate::numbers::{count, count_noun};
+use crate::quiet::is_quiet;
 use crate::report::{Report, Verdict};
 use crate::world::{COMMON_PROPERTIES, Withheld};
 
@@ -22,27 +22,6 @@ pub(crate) const SKIPPED_BY_SIMULATION: &str =
 /// How many values of one bound [`ScopeSummary::print_new`] prints in all.
 const BOUND_VALUES_MAX: usize = 4;
 
-thread_local! {
-    /// Set while this thread runs [`quietly`].
-    static IS_QUIET: Cell<bool> = const { Cell::new(false) };
-}
-
-/// Calls `run`, and suppresses the summaries of the entry points that it calls on this thread. It is for a caller
-/// that prints its own summary.
-pub(crate) fn quietly<T>(run: impl FnOnce() -> T) -> T {
-    /// Also restores the flag if `run` panics.
-    struct Restore(bool);
-
-    impl Drop for Restore {
-        fn drop(&mut self) {
-            IS_QUIET.set(self.0);
-        }
-    }
-
-    let _restore = Restore(IS_QUIET.replace(true));
-    run()
-}
-
 /// As [`ScopeSummary::print_once`], for an entry point that checks `claims` and has no bounds.
 pub(crate) fn print_claims_once(
     entry_point: &'static str,
@@ -51,7 +30,7 @@ pub(crate) fn print_claims_once(
     extent: &dyn Fn() -> String,
 ) {
     // A property may call this in every state of a search, so don't even build the summary then.
-    if !IS_QUIET.get() {
+    if !is_quiet() {
         ScopeSummary::of_invariants(claims, &Bounds::new()).print_once(entry_point, subject, extent);
     }
 }
@@ -205,7 +184,7 @@ impl ScopeSummary {
     /// It writes directly to stderr, because the test harness captures `eprintln!` and hides the output of a
     /// passing test. A single write keeps the summaries of concurrent tests apart.
     pub(crate) fn print(&self, headline: &str) {
-        if IS_QUIET.get() {
+        if is_quiet() {
             return;
         }
         let caller = thread::current();
@@ -251,7 +230,7 @@ impl ScopeSummary {
         extent: &dyn Fn() -> String,
     ) {
         static PRINTED: Mutex<BTreeMap<(&str, &str), ScopeSummary>> = Mutex::new(BTreeMap::new());
-        if IS_QUIET.get() {
+        if is_quiet() {
             return;
         }
         let mut printed = PRINTED.lock().unwrap_or_else(PoisonError::into_inner);

@@ -115,7 +115,7 @@ impl Machine for Clerk {
                 cx.send(NodeId(1 - self.me.0), DEBIT);
             }
             (Sketch::Resends { .. } | Sketch::HeldDebits, Input::Message { message, .. }) => {
-                self.count += message
+                self.count += message;
             }
             (Sketch::Link { .. }, Input::Request(())) => {
                 let distance = 1 + u64::from(cx.choose(4));

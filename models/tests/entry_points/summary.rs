@@ -121,7 +121,7 @@ fn a_summary_says_if_steps_were_compared_only_under_swaps() {
     let spec = Sketch::Peers { nodes: 7, frail: None };
     let search = || {
         let model = explore::StaterightModel::new(Rules::new(spec, requests(0)));
-        quorate_check::stateright::Model::properties(&model);
+        stateright::Model::properties(&model);
     };
     let Some(output) = printed(search) else { return };
     assert!(output.contains("with this many nodes, steps were only sampled"), "{output}");

@@ -11,7 +11,7 @@ use crate::history::{
     BUDGET, Causality, Guarantee, HistoryOf, Kv, List, Lock, Queue, Register, Sequential, UnsupportedHistory,
     Verdict, causal, convergent, linearizable, sequential, session,
 };
-use crate::scope_summary::quietly;
+use crate::quiet::quietly;
 
 use super::{HOLDS, Screen, UNDECIDED, VIOLATED};
 

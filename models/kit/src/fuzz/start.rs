@@ -10,7 +10,8 @@ use arbitrary::Unstructured;
 use super::Tally;
 use super::events::explained;
 use super::subject::{Subject, recover};
-use crate::scope_summary::{print_claims_once, quietly};
+use crate::quiet::quietly;
+use crate::scope_summary::print_claims_once;
 use crate::simulate::Rng;
 
 /// How many random inputs `check_drawable` tries. If one input in 500 gives a valid configuration, the chance

@@ -7,7 +7,8 @@ use super::call::{Answer, Call, History, Key};
 use super::linearizable::HistoryOf;
 use super::object::Sequential;
 use crate::numbers::count_noun;
-use crate::scope_summary::{print_claims_once, quietly};
+use crate::quiet::quietly;
+use crate::scope_summary::print_claims_once;
 
 /// The verdict of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
