@@ -255,6 +255,13 @@ where
         }
     }
 
+    fn renew(config: &mut Self::Config) {
+        match config {
+            Either::Left(config) => A::renew(config),
+            Either::Right(config) => B::renew(config),
+        }
+    }
+
     fn check_durable_state(&self, image: &Image<Self::Cell, Self::Entry>) -> Result<(), &'static str> {
         const OTHER: &str = "the disk holds records of another kind of machine";
         match self {

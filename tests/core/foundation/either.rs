@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate::commit::{Config, Coordinator, Member, Mode, Participant, Vote, coordinator, participant};
-use quorate::durable::{Image, Recover, RecoverError};
+use quorate::durable::{DurableState, Image, Recover, RecoverError};
 use quorate::either::{Either, Notice};
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::machine::{Context, Effect, EffectOf, Input, InputOf, Machine, Never, Release};
@@ -148,4 +148,46 @@ fn inputs_of_the_other_kind_are_ignored_and_reported() {
     let wrong = Input::Timer(Either::Right(participant::Timer::Inquiry));
     let (node, effects) = coordinator().stepped(wrong, Time::ZERO, &[]);
     assert_eq!((node, notices(effects)), (coordinator(), vec![Notice::Misdirected]));
+}
+
+/// Needs a new number for each start, as a CRDT replica needs a new epoch.
+#[derive(Clone, Debug, PartialEq)]
+struct NumberedStart(u64);
+
+impl Machine for NumberedStart {
+    type Config = u64;
+    type Message = u8;
+    type Timer = Never;
+    type Request = ();
+    type Cell = Never;
+    type Entry = Never;
+    type Notice = ();
+
+    fn step(&mut self, _: InputOf<Self>, _: &mut impl Context<Self>) {}
+}
+
+impl Recover for NumberedStart {
+    fn recover(
+        number: u64,
+        _: &(impl DurableState<Never, Never> + ?Sized),
+        _: u64,
+    ) -> Result<Self, RecoverError> {
+        Ok(Self(number))
+    }
+
+    fn renew(number: &mut u64) {
+        *number += 1;
+    }
+
+    fn check_durable_state(&self, _: &Image<Never, Never>) -> Result<(), &'static str> {
+        Ok(())
+    }
+}
+
+#[test]
+fn both_kinds_renew_their_configuration_for_a_restart() {
+    for (mut config, renewed) in [(Either::Left(1), Either::Left(2)), (Either::Right(5), Either::Right(6))] {
+        Either::<NumberedStart, NumberedStart>::renew(&mut config);
+        assert_eq!(config, renewed);
+    }
 }
