@@ -112,8 +112,12 @@ fn one_slow_write_does_not_delay_a_failover() {
         let fixture = cluster();
         let outsider = fixture.join();
         outsider.append(NAME).unwrap();
+        // A new cluster still moves its leaders, which could stretch the slow write beyond one timeout.
+        sleep(3 * SECOND);
         let group = outsider.owner(NAME);
+        let began = sim.now();
         outsider.with(|node| node.write(append_slowly(NAME, SECOND * 8 / 10)).wait().map(drop)).unwrap();
+        assert!(sim.now() - began < SECOND, "the slow write must not look like a backlog");
         let leader = fixture.node(outsider.with(|node| node.leader_of(group)).unwrap().0);
         sim.inject(Fault::PowerCut(leader.0.host()));
         let time = time_of_a_write(&outsider);
