@@ -212,6 +212,8 @@ impl Setup {
         let info = NodeInfo::new(address).domain(domain).label(label);
         let gate = Arc::new(SharedGate::new(saved.gate(me), on_link_error));
         let executor = Executor::new(&runtime);
+        let contacts =
+            Contacts::new(me, nodes.keys().copied()).with_replica_timeout(host.config().request_timeout);
         let shared = Arc::new(Shared {
             profile: Profile::new(me, info, partitioning, seeds, &saved),
             goals,
@@ -226,7 +228,7 @@ impl Setup {
             captures: Mutex::default(),
             router: Mutex::default(),
             view: Monitor::new(View::default()),
-            contacts: Mutex::new(Contacts::new(me, nodes.keys().copied())),
+            contacts: Mutex::new(contacts),
             replicas: Mutex::default(),
             map: Mutex::default(),
             office: Mutex::default(),

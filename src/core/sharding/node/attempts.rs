@@ -5,9 +5,9 @@
 //! backlog until no attempt finishes in time. We tell the cases apart by our other requests:
 //!
 //! - A member is *backlogged* if it serves requests, but some have recently taken longer than
-//!   `Timing::attempt_timeout` (see `Contacts::backlog`). An attempt there times out only once it has taken
-//!   twice as long as the slowest of them. Shorter delays do not count, because a single lost message causes
-//!   those too.
+//!   `Timing::attempt_timeout`, or than half of the replica's own timeout (see `Contacts::backlog`). An
+//!   attempt there times out only once it has taken twice as long as the slowest of them. Shorter delays do
+//!   not count, because a single lost message causes those too.
 //! - All members share one log, so we do not move a request away from a backlogged member. The congestion
 //!   window of its replica decides which writes are shed.
 //! - If the group has served none of our requests since an attempt was sent, we have no latency to go by: a

@@ -34,6 +34,8 @@ pub struct Contacts {
     served: BTreeMap<GroupId, Time>,
     /// The groups that have a scout (see `attempts.rs`).
     scouted: BTreeSet<GroupId>,
+    /// How long a replica works on an attempt before it gives up.
+    replica_timeout: Duration,
 }
 
 impl Contacts {
@@ -50,7 +52,16 @@ impl Contacts {
             slowest: BTreeMap::new(),
             served: BTreeMap::new(),
             scouted: BTreeSet::new(),
+            replica_timeout: Duration::MAX,
         }
+    }
+
+    /// Sets the [`request_timeout`](crate::replicated::Config::request_timeout) of the replicas. We assume
+    /// that the other nodes have the same one as we do.
+    #[must_use]
+    pub const fn with_replica_timeout(mut self, timeout: Duration) -> Self {
+        self.replica_timeout = timeout;
+        self
     }
 
     pub(super) const fn me(&self) -> NodeId {
@@ -94,7 +105,11 @@ impl Contacts {
     pub(super) fn backlog(&self, node: NodeId, timing: &Timing, now: Time) -> Option<Duration> {
         let (latency, at) = *self.slowest.get(&node)?;
         let is_valid = now.since(at) < latency.saturating_mul(2);
-        (is_valid && latency >= timing.attempt_timeout(0)).then_some(latency)
+        // A replica serves no attempt after its own timeout. If that is short, even the longest backlog never
+        // shows a latency of `attempt_timeout`, and we would copy each write that the replica sheds to another
+        // member. So we also count a latency that comes close to the replica's timeout.
+        let slow = timing.attempt_timeout(0).min(self.replica_timeout / 2);
+        (is_valid && latency >= slow).then_some(latency)
     }
 
     /// Whether any member of `group` has served a request of this node after `time`.
