@@ -75,10 +75,11 @@ fn a_program_keeps_its_own_request_timeout() {
     }
 
     Own::command().debug_assert();
-    let own = Own::parse_from(format!("{NODE} --request-timeout 7 --election-timeout 8").split(' '));
+    let arguments = format!("{NODE} --request-timeout 7 --election-timeout 8");
+    let own = Own::try_parse_from(arguments.split(' ')).unwrap();
     assert_eq!([own.request_timeout, own.election_timeout], [7, 8]);
     assert_eq!(own.node, parse("").unwrap());
-    assert_eq!(WithoutOurs::parse_from(["app", "--request-timeout", "7"]).request_timeout, 7);
+    assert_eq!(WithoutOurs::try_parse_from(["app", "--request-timeout", "7"]).unwrap().request_timeout, 7);
 }
 
 /// Without a leader, a request fails after its timeout. By default that takes 5 s.

@@ -9,7 +9,8 @@ use super::fixture::{MOMENT, cluster_with, scripted};
 const ACCEPTED: usize = 250;
 const APPENDS: usize = 1500;
 
-/// If each waiting append polled, the node would refuse them some 50,000 times.
+/// The node refuses each append beyond its limit once. If they then polled, it would refuse each about three
+/// times.
 #[test]
 fn refused_appends_wait_without_polling() {
     scripted().run(async |sim| {
@@ -25,7 +26,7 @@ fn refused_appends_wait_without_polling() {
                 sim.sleep(MOMENT).await;
             }
             let refusals = handle.health().failed_requests["full"];
-            assert!(refusals < 12_000, "{refusals} refusals");
+            assert!(refusals < APPENDS as u64, "{refusals} refusals");
             assert!(sim.now() - began < 20 * MOMENT, "{:?}", sim.now() - began);
         };
         node.call(import).await.unwrap();

@@ -148,3 +148,31 @@ fn concurrent_writes_all_leave_a_broken_member() {
         sim.heal_all();
     });
 }
+
+/// While the group applies one slow write, it answers nothing, so each member looks broken. Only the scout
+/// may try other members, because each copy of a write is one more entry in the log.
+#[test]
+fn writes_to_a_silent_group_are_not_all_copied() {
+    const WRITES: u64 = 40;
+    scenario(|_| {
+        let fixture = cluster();
+        let outsider = fixture.join();
+        outsider.append(NAME).unwrap();
+        // Each change of leader adds an entry too, so let the new cluster settle first.
+        sleep(3 * SECOND);
+        let group = outsider.owner(NAME);
+        let last_index = || {
+            let replicas = fixture.node(1).with(Node::health);
+            replicas.into_iter().find(|(id, _)| *id == group).unwrap().1.last.0
+        };
+        let before = last_index();
+        outsider.with(|node| {
+            let work = |at| if at == 0 { 3 * SECOND } else { Duration::ZERO };
+            let replies: Vec<_> = (0..WRITES).map(|at| node.write(append_slowly(NAME, work(at)))).collect();
+            assert!(replies.into_iter().all(|reply| reply.wait().is_ok()));
+        });
+        sleep(SECOND);
+        let entries = last_index() - before;
+        assert!(entries < WRITES * 3 / 2, "{entries} entries for {WRITES} writes");
+    });
+}
