@@ -332,6 +332,9 @@ pub enum Rejection {
     /// The message contradicts an entry that is committed here.
     ContradictsCommitted,
     /// The sender acknowledges entries that were never sent.
+    ///
+    /// A leader can also report it after it has repaired a damaged snapshot, if a reply about the old snapshot
+    /// arrives late. That is harmless, because the transfer has already begun again.
     AcknowledgesTooMuch,
     /// A message that a node sends only to others came from the node itself.
     FromMyself,

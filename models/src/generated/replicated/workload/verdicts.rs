@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate::id::{NodeId, RequestId};
-use quorate::raft::{self, EntryPayload, Index, Refusal, Term};
+use quorate::raft::{self, EntryPayload, Index, Refusal, SnapshotInfo, Term};
 use quorate::replicated::{Cause, CommandNumber, Encoded, Error, Operation, SessionId};
 use quorate::time::Time;
 
@@ -33,6 +33,10 @@ pub(super) struct Verdicts {
     /// The sessions of clients.
     pub(super) sessions: Vec<SessionId>,
     log_time: BTreeMap<Term, Duration>,
+    /// The snapshot of each node after its previous step.
+    snapshots: BTreeMap<NodeId, SnapshotInfo>,
+    /// The leaderships in which a repair has replaced the snapshot by one of fewer chunks.
+    shortened: BTreeSet<(NodeId, Term)>,
     pub(super) succeeded: BTreeSet<RequestId>,
 }
 
@@ -96,6 +100,7 @@ impl Verdicts {
         self.check_state(replica);
 
         let node = replica.raft().id();
+        let is_shortened = self.has_shortened_snapshot(replica);
         let mut open = self.open.remove(&node).unwrap_or_default();
         for call in
             open.values_mut().filter(|it| matches!(it.request, Request::Read { .. }) && !it.is_confirmed)
@@ -110,6 +115,7 @@ impl Verdicts {
             match (call, notice) {
                 (Some(call), Notice::Failed { error, .. }) => self.check_failure(replica, &call, error, now),
                 (Some(call), notice) => self.check_success(replica, &call, notice),
+                (None, notice) if is_shortened && is_excess_acknowledgement(&notice) => {}
                 (None, notice) => assert!(is_harmless(&notice), "{notice:?}"),
             }
         }
@@ -118,6 +124,20 @@ impl Verdicts {
         let oldest = open.values().next();
         assert!(oldest.is_none_or(|call| now.since(call.began.time) <= longest), "{oldest:?} must time out");
         self.open.insert(node, open);
+    }
+
+    /// Whether the node has replaced its snapshot in this term by one with the same index and fewer chunks.
+    /// A follower may then still acknowledge a chunk that the new snapshot does not have.
+    fn has_shortened_snapshot(&mut self, replica: &Replica) -> bool {
+        let raft = replica.raft();
+        if let Some(new) = raft.snapshot()
+            && let Some(old) = self.snapshots.insert(raft.id(), *new)
+            && old.last == new.last
+            && old.chunks > new.chunks
+        {
+            self.shortened.insert((raft.id(), raft.term()));
+        }
+        self.shortened.contains(&(raft.id(), raft.term()))
     }
 
     fn change(&mut self, id: u64) -> &mut Change {
@@ -330,6 +350,13 @@ fn check_backpressure(replica: &Replica, call: &Call, error: Error, others: &BTr
         // The load of a page outlasts its reader.
         || matches!(call.request, Request::ReadPage { .. });
     assert!(is_full, "{call:?} fits beside {others:?}");
+}
+
+const fn is_excess_acknowledgement(notice: &Notice) -> bool {
+    matches!(
+        notice,
+        Notice::Raft(raft::Notice::Rejected { reason: raft::Rejection::AcknowledgesTooMuch, .. })
+    )
 }
 
 /// Whether correct nodes with intact disks can cause `notice`.
