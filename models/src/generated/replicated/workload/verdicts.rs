@@ -35,7 +35,7 @@ pub(super) struct Verdicts {
     log_time: BTreeMap<Term, Duration>,
     /// The snapshot of each node after its previous step.
     snapshots: BTreeMap<NodeId, SnapshotInfo>,
-    /// The leaderships in which a repair has replaced the snapshot by one of fewer chunks.
+    /// Each node and term for which `has_shortened_snapshot` is true.
     shortened: BTreeSet<(NodeId, Term)>,
     pub(super) succeeded: BTreeSet<RequestId>,
 }
@@ -127,7 +127,8 @@ impl Verdicts {
     }
 
     /// Whether the node has replaced its snapshot in this term by one with the same index and fewer chunks.
-    /// A follower may then still acknowledge a chunk that the new snapshot does not have.
+    /// A leader does that to repair a damaged snapshot. A follower may then still acknowledge a chunk that
+    /// the new snapshot does not have, so we expect the leader to reject that reply.
     fn has_shortened_snapshot(&mut self, replica: &Replica) -> bool {
         let raft = replica.raft();
         if let Some(new) = raft.snapshot()
