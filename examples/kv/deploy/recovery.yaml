@@ -13,7 +13,7 @@ spec:
     fsGroupChangePolicy: OnRootMismatch
   containers:
     - name: kv
-      image: registry.example/kv:0.1.4
+      image: registry.example/kv:0.2.0
       command: [sleep, "86400"]
       env:
         - { name: POD, value: kv-0 }

@@ -123,7 +123,7 @@ spec:
                 matchLabels: { app: kv }
       containers:
         - name: kv
-          image: registry.example/kv:0.1.4
+          image: registry.example/kv:0.2.0
           command: [sh, /etc/kv/start]
           env:
             - name: POD
