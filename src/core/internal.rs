@@ -73,6 +73,8 @@ pub mod wire {
         crate::wire::decode_in_any_order(bytes)
     }
 
+    pub use crate::wire::checked::len_without_checksum;
+
     /// Encodes a saga's value with `Encoding::Adaptive`. CBOR is used if it is at most `slack_bytes` longer
     /// than postcard.
     #[cfg(feature = "cbor")]

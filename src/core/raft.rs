@@ -131,7 +131,7 @@ pub use membership::{
 pub use message::{Message, Outcome};
 pub use progress::{Inflight, Mode, Progress, Transfer};
 pub use read::BatchId;
-pub use recovery::{Cell, HARD_STATE, INCARNATION, LINEAGE, PROMISE, STORES};
+pub use recovery::{Cell, HARD_STATE, INCARNATION, LINEAGE, OVERRULED, PROMISE, STORES};
 pub use snapshot::{CHUNKS, Chunk, RECEIVING, SNAPSHOT, SentChunk, SnapshotInfo};
 pub use stores::{StoreId, Stores};
 

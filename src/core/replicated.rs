@@ -164,6 +164,26 @@
 //! [halts](Halt::Damaged) if its memory lacks them, so it never votes with a log that has lost an entry. Pages of the archive are
 //! not in memory. A read of a damaged one [fails](Cause::DamagedPage), and a leader that cannot send it hands over.
 //!
+//! # Divergence
+//! Raft makes the logs equal, but a state machine that is not deterministic still reaches different states. So while there
+//! are writes, the replicas compare a hash once in each [`clock_interval`](Config::clock_interval): the state's
+//! [`digest`](StateMachine::digest), or from level 3 on by default a hash of all responses so far. A difference is reported
+//! as [`Notice::Diverged`].
+//!
+//! A replica that differs from a hash on which a majority agrees is *overruled*. It is not ready, and fails writes and all
+//! reads but [local ones](Request::ReadLocal) with [`Cause::Diverged`]. It still votes and stores entries, but hands over its
+//! leadership and sends no snapshot. That lasts across restarts, until a majority agrees with it again. If it has run the
+//! wrong release, start the right one, which replays the log. Otherwise replace the node. If no hash has a majority, all
+//! replicas keep answering, because none is known to be better.
+//!
+//! The hash of the responses has these limits:
+//!
+//! - It misses a divergence until a response shows it. It ignores all order, also within a string, and floating-point
+//!   numbers, because those may follow the order of a `HashMap` in a correct program.
+//! - Responses count as behaviour. A release that changes one, even the text of an error or the name of a variant, must do so
+//!   under a new [`VERSION`](StateMachine::VERSION), or implement `digest`. It may add a field that is zero, empty or `None`
+//!   until that version is active.
+//!
 //! # Backups
 //! The module [`backup`] saves the state of a replica, and founds a new cluster from that file or from one surviving disk.
 //!
@@ -185,7 +205,8 @@
 // | `request.rs` | the path of a request, from its admission to its answer |
 // | `backlog.rs`, `budget.rs` | long runs of entries and reads are spread over steps |
 // | `clock.rs`, `level.rs` | log time; rolling upgrades of the application and of this library |
-// | `founding.rs` | a new cluster chooses its id offset before its first write |
+// | `founding.rs` | a new cluster chooses its version and its id offset before its first write |
+// | `retirement.rs` | a snapshot replaces the entries from before an upgrade |
 // | `archive.rs`, `fetch.rs` | pages of history on disk, and their transfer to a follower |
 // | `quota.rs` | growth is refused before a disk is full |
 // | `repair.rs` | a snapshot replaces damage; a leader with a bad disk hands over |
@@ -194,7 +215,7 @@
 // | `addresses.rs` | the addresses of the members |
 // | `stopping.rs` | a leader hands over before it stops |
 // | `sharing.rs`, `parcel.rs` | the groups of one host share time, memory and messages |
-// | `digest.rs` | detection of replicas that diverge |
+// | `digest.rs` | replicas that diverge are detected, and stop answering |
 // | `disk.rs` | a state that a database keeps on disk |
 // | `client.rs` | the client: retries, sessions and command numbers |
 
@@ -212,7 +233,7 @@ mod clock;
 pub(crate) mod codec;
 mod config;
 mod detached;
-mod digest;
+pub(crate) mod digest;
 pub(crate) mod disk;
 mod fetch;
 mod founding;
@@ -226,6 +247,7 @@ pub mod readiness;
 mod repair;
 pub(crate) mod replica;
 pub(crate) mod request;
+mod retirement;
 mod session;
 mod sessions;
 pub(crate) mod sharing;

@@ -55,6 +55,7 @@ table! {
     no_levels_of_services_collide: u32, core::convert::identity;
     1 RULES_LEVEL        "The limits of sessions are in the log. Replicas compare digests, and use the encoding of the state machine."
     2 UNIQUE_IDS_LEVEL   "The ids of sessions and leases have a random offset."
+    3 CHECKS_LEVEL       "Values have a checksum of their layout. Replicas without a digest compare their responses."
 }
 
 table! {
@@ -69,7 +70,7 @@ table! {
 }
 
 /// The highest level of services.
-pub const SERVICE_LEVEL: u32 = UNIQUE_IDS_LEVEL;
+pub const SERVICE_LEVEL: u32 = CHECKS_LEVEL;
 /// From this service level on, a shard group converts the values of a shard that moves to it. The group that
 /// the shard leaves also keeps recording which keys expire after it has stopped serving them.
 pub const ARRIVAL_LEVEL: u32 = UNIQUE_IDS_LEVEL;

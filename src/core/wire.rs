@@ -24,6 +24,7 @@
 pub(crate) mod adaptive;
 #[cfg(feature = "cbor")]
 mod cbor;
+pub(crate) mod checked;
 mod encoding;
 mod fingerprint;
 pub mod frame;
@@ -98,7 +99,7 @@ pub enum DecodeError {
     NotCanonical,
     /// The checksum does not match: the bytes are damaged, or belong to another place.
     Checksum,
-    /// The type would lose a part of a self-describing value: a field was removed or renamed, or has another type.
+    /// The type has changed, and would lose or misread a part of the value. See [`Encoding`].
     Lossy,
 }
 
@@ -113,7 +114,9 @@ impl fmt::Display for DecodeError {
             Self::Malformed => f.write_str("the bytes do not follow the format"),
             Self::NotCanonical => f.write_str("the bytes are not the canonical encoding of the value"),
             Self::Checksum => f.write_str("the checksum does not match: damaged or misplaced bytes"),
-            Self::Lossy => f.write_str("the type cannot hold all of the stored value: restore its fields"),
+            Self::Lossy => f.write_str(
+                "the type has changed since the value was written: restore its fields and variants",
+            ),
         }
     }
 }
@@ -185,6 +188,11 @@ fn decode_in_any_form<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), D
     if found != VERSION {
         return Err(DecodeError::UnknownVersion { found });
     }
+    Ok((decode_body(body)?, body))
+}
+
+/// Decodes postcard that has no version byte.
+fn decode_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, DecodeError> {
     let (value, rest) = postcard::take_from_bytes::<T>(body).map_err(|error| match error {
         postcard::Error::DeserializeUnexpectedEnd => DecodeError::Truncated,
         _ => DecodeError::Malformed,
@@ -192,7 +200,7 @@ fn decode_in_any_form<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), D
     if !rest.is_empty() {
         return Err(DecodeError::TrailingBytes { count: rest.len() });
     }
-    Ok((value, body))
+    Ok(value)
 }
 
 /// Appends the encoding of `value` to `out`, and a CRC-32 over `place` and the encoding.

@@ -59,7 +59,7 @@ pub struct Setup {
     pub config: Config,
     /// The runtime and the limits of the driver. Without a listener, the node binds its own address.
     pub options: Options,
-    /// The format of the values that this node writes. Keys are always in postcard.
+    /// The format of the values that this node writes. Keys are always in plain postcard.
     pub encoding: Encoding,
     own: OwnAddress,
 }
@@ -181,7 +181,8 @@ where
         // Decode in the caller's task, so that the application's `Deserialize` code does not run in the event
         // loop.
         Pending::lazy(async move {
-            reply.await?.map(|bytes| Encoding::decode(&bytes.0).map_err(|_| Error::Unreadable)).transpose()
+            let unreadable = Error::Unreadable { type_name: core::any::type_name::<V>() };
+            reply.await?.map(|bytes| Encoding::decode(&bytes.0).map_err(|_| unreadable)).transpose()
         })
     }
 

@@ -255,6 +255,8 @@ impl StateMachine for Keyspace {
     type Snapshot = KeyspaceSnapshot;
 
     const APPLICATION: &'static str = "quorate-keyspace";
+    // Golden files pin these types, so they need no checksum.
+    const ENCODING: crate::wire::Encoding = crate::wire::Encoding::Postcard;
 
     fn apply(&mut self, index: Index, command: Command) -> Self::Response {
         let oldest = self.store.history.oldest();

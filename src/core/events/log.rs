@@ -157,6 +157,8 @@ impl StateMachine for EventLog {
     type Snapshot = Vec<EventLogPart>;
 
     const APPLICATION: &'static str = "quorate-events";
+    // Golden files pin these types, so they need no checksum.
+    const ENCODING: crate::wire::Encoding = crate::wire::Encoding::Postcard;
     /// Version 1 adds [`EventCommand::AppendPaged`] and [`BrokerCommand::DeclareStrict`]. It changes no older command, so a state
     /// machine that contains this one replays its log unchanged, whatever version it passes on.
     const VERSION: u32 = 1;

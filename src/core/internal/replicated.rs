@@ -16,7 +16,8 @@ pub use crate::replicated::allowance::HostSpace;
 pub use crate::replicated::application::{Application, Constants, Hooks, PreparedCommand, Retainable};
 pub use crate::replicated::backup::sources::{UtcTime, plan_service};
 pub use crate::replicated::budget::TIME_SLICE;
-pub use crate::replicated::codec::PartSource;
+pub use crate::replicated::codec::{PartSource, encoding_at};
+pub use crate::replicated::digest::ResponseHash;
 pub use crate::replicated::health::{Condition, MemberHealth, Obstacle, Vitals, with_disk};
 pub use crate::replicated::level::{ASK_LEVEL, CAPABILITIES};
 pub use crate::replicated::parcel::{Content, Letter, Parcel, Parcels};
@@ -48,8 +49,17 @@ mod functions {
 
     use super::Application;
     use crate::machine::Context;
-    use crate::replicated::{Data, Encoded, Halt, Replica};
+    use crate::replicated::{Config, ConfigError, Data, Encoded, Halt, Replica};
     use crate::wire::Encoding;
+
+    /// The highest version that a node with `config` runs, if its state machine implements those from `oldest`
+    /// to `newest`.
+    ///
+    /// # Errors
+    /// It can run none of them.
+    pub fn supported_version(config: &Config, oldest: u32, newest: u32) -> Result<u32, ConfigError> {
+        config.supported_version(oldest, newest)
+    }
 
     pub fn encode_with<T: Data>(encoding: Encoding, value: &T) -> Option<Encoded> {
         Encoded::with(encoding, value)

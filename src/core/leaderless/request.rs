@@ -154,8 +154,13 @@ pub enum Error {
     },
     /// The encoding of the key or the value does not read back as written.
     Unencodable,
-    /// The stored value is not of the requested type.
-    Unreadable,
+    /// The stored value is not of the requested type, for example because that type has changed.
+    Unreadable {
+        /// The name of the requested type.
+        #[cfg_attr(feature = "serde", serde(skip))]
+        #[cfg_attr(feature = "arbitrary", arbitrary(default))]
+        type_name: &'static str,
+    },
     /// The node has stopped.
     Stopped,
 }
@@ -171,7 +176,7 @@ impl Retryable for Error {
             | Self::TooLarge { .. }
             | Self::Full { .. }
             | Self::Unencodable
-            | Self::Unreadable
+            | Self::Unreadable { .. }
             | Self::Stopped => false,
         }
     }
@@ -214,9 +219,11 @@ impl fmt::Display for Error {
             Self::Unencodable => {
                 f.write_str("the key or the value does not read back: check its serde attributes")
             }
-            Self::Unreadable => {
-                f.write_str("the stored value has another type: read it with the writer's type")
-            }
+            Self::Unreadable { type_name } => write!(
+                f,
+                "the stored value does not fit the type `{type_name}`: read it with the writer's type. Add variants at the end, \
+                 and keep old names with #[serde(rename)]"
+            ),
             Self::Stopped => f.write_str("the node has stopped: use another member"),
         }
     }

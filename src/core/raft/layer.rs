@@ -1,6 +1,7 @@
-//! Hooks for a replica whose state lives in a database on disk (see `replicated/disk.rs`). No other user of
-//! Raft needs them.
+//! Hooks for the replica of a service (see `replicated.rs`), mostly for a state on disk. No other user of Raft
+//! needs them.
 
+use super::Index;
 #[cfg(feature = "wire")]
 use super::{Mode, Payload, Raft, Role};
 
@@ -11,12 +12,30 @@ pub(super) struct Layer {
     pub(super) is_on_disk: bool,
     /// Whether we hold back committed entries, because the database is still busy applying earlier ones.
     pub(super) is_delivery_paused: bool,
+    /// The last entry that must not stay in the log as a trailing entry once a snapshot contains it.
+    pub(super) retired: Index,
 }
 
 #[cfg(feature = "wire")]
 impl<C: Payload> Raft<C> {
     pub(crate) const fn set_on_disk(&mut self) {
         self.layer.is_on_disk = true;
+    }
+
+    /// Makes the next snapshot remove all entries up to `last` from the log (see `replicated/retirement.rs`).
+    pub(crate) const fn retire_entries(&mut self, last: Index) {
+        self.layer.retired = last;
+    }
+
+    pub(crate) fn has_retired_entries(&self) -> bool {
+        self.log.start().index < self.layer.retired
+    }
+
+    /// Sets whether the member at `slot` must remain a learner, even if it has caught up.
+    pub(crate) fn hold_promotion(&mut self, slot: usize, is_held: bool) {
+        if let Some(peer) = self.progress_mut(slot) {
+            peer.contact.is_held = is_held;
+        }
     }
 
     /// The cluster identity in the last record that we emitted, which may not be durable yet.

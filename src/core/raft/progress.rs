@@ -77,6 +77,10 @@ pub(super) struct Contact {
     #[cfg_attr(feature = "serde", serde(skip))]
     #[cfg_attr(feature = "arbitrary", arbitrary(default))]
     pub(super) is_full: bool,
+    /// Whether the machine that embeds Raft forbids the peer's promotion, through `hold_promotion`.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    #[cfg_attr(feature = "arbitrary", arbitrary(default))]
+    pub(super) is_held: bool,
     /// Whether `take_new_transfers` has reported that this peer is waiting for a snapshot, which gives its
     /// caller one chance to save a fresher one.
     #[cfg_attr(feature = "serde", serde(skip))]
@@ -92,8 +96,9 @@ impl Contact {
     /// The fields that `PartialEq` and `Hash` use. `gap` is left out because it only leads to a diagnostic,
     /// and its counter would make every duplicated reply a new state for the model checker.
     fn compared(self) -> impl Eq + Hash {
-        let Self { at, has_replied, has_stored, lacks_since, gap: _, is_full, is_transfer_known } = self;
-        (at, has_replied, has_stored, lacks_since, is_full, is_transfer_known)
+        let Self { at, has_replied, has_stored, lacks_since, gap: _, is_full, is_held, is_transfer_known } =
+            self;
+        (at, has_replied, has_stored, lacks_since, is_full, is_held, is_transfer_known)
     }
 }
 

@@ -26,6 +26,8 @@ pub const INCARNATION: CellId = CellId(5);
 pub const PROMISE: CellId = CellId(6);
 /// The cell of the [identity](Raft::cluster_identity) of the cluster.
 pub const LINEAGE: CellId = CellId(7);
+/// The cell in which the replica of a service records that it has diverged. Raft itself does not use it.
+pub const OVERRULED: CellId = CellId(8);
 
 /// The value of a durable cell.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -72,6 +74,8 @@ pub enum Cell {
     Promise(Duration),
     /// The [identity](Raft::cluster_identity) of the cluster.
     Lineage(#[cfg_attr(feature = "check", permute(skip))] u64),
+    /// The entry at which a majority has contradicted the replica of a service.
+    Overruled(Index),
 }
 
 impl<C: Payload> Raft<C> {

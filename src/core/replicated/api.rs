@@ -199,9 +199,8 @@ pub enum Notice<R, A> {
     SnapshotFailed,
     /// This replica cannot follow the log, and has stopped as if it had crashed. It leaves its disk as it is.
     Halted(Halt),
-    /// The [digests](super::StateMachine::digest) of two replicas differ: `apply` is not deterministic, or a snapshot is
-    /// incomplete. Both continue, and [`Status::diverged`] shows which one is distrusted.
-    /// Correct the state machine, and replace the wrong replicas.
+    /// Two replicas have [diverged](super#divergence): `apply` is not deterministic, or a snapshot is incomplete.
+    /// [`Status::diverged`] shows which one is distrusted. Correct the state machine, and replace the wrong replicas.
     Diverged {
         /// A member whose state differs from that of this replica, usually the leader.
         peer: NodeId,
@@ -308,6 +307,7 @@ pub enum Error {
 /// | `NeedsVersion`, `NeedsLevel` | a member runs an older release, is down, or has a low `max_version` or `max_level` | upgrade all members, and start them without these settings; remove dead ones |
 /// | `DiskFull` | the named node has no room for its next snapshot | use another node, delete data, or enlarge the disk |
 /// | `DamagedPage` | this node's disk cannot read a page of the archive | use another node, and replace this one |
+/// | `Diverged` | a majority has another state than this node | use another node, and [repair](super#divergence) this one |
 /// | `SessionExpired` | the session was unused for too long, was closed, or is from before a restore | read the state to learn whether the command ran; open a new session |
 /// | `SessionFull` | an old command of the session is unfinished | drop its `CommandGuard`, or call `finish` |
 /// | `TooManySessions` | `max_sessions` are open | use one session for each client, and not for each request |
@@ -354,6 +354,8 @@ pub enum Cause {
     NoSuchPage(u64),
     /// This node's disk cannot read the page with this number. Every other member has a copy.
     DamagedPage(u64),
+    /// This node's state has [diverged](super#divergence) from that of a majority.
+    Diverged,
 }
 
 /// Why a replica has stopped.
@@ -363,9 +365,9 @@ pub enum Cause {
 pub enum Halt {
     /// The cluster has switched to this version, which this node does not support.
     UnsupportedVersion(u32),
-    /// The command at this index cannot be decoded.
+    /// The command at this index cannot be decoded, usually because its type has [changed](crate::wire::Encoding).
     UnreadableCommand(Index),
-    /// The snapshot up to this index cannot be decoded.
+    /// The snapshot up to this index cannot be decoded, usually because the type of its parts has changed.
     UnreadableSnapshot(Index),
     /// The cluster has switched to this [level](super::Rules::level), which this node does not support.
     UnsupportedLevel(u32),
@@ -385,6 +387,8 @@ pub enum Halt {
     StateAhead(Index),
     /// The stamp of a state on disk is damaged, or that of another cluster.
     ForeignState,
+    /// The log or the snapshot has this version, which is below [`MIN_VERSION`](super::StateMachine::MIN_VERSION).
+    RetiredVersion(u32),
 }
 
 /// The timers of a replica.
@@ -433,6 +437,7 @@ impl Error {
             | Cause::NeedsLevel(_)
             | Cause::SessionFull
             | Cause::TooManySessions
+            | Cause::Diverged
             | Cause::Stopped => true,
             Cause::NotEncodable
             | Cause::SessionExpired
@@ -470,6 +475,7 @@ impl Cause {
             Self::LeadershipEnded => "leadership_ended",
             Self::NoSuchPage(_) => "no_such_page",
             Self::DamagedPage(_) => "damaged_page",
+            Self::Diverged => "diverged",
         }
     }
 }
@@ -530,6 +536,7 @@ impl fmt::Display for Cause {
             Self::DamagedPage(page) => {
                 return write!(f, "page {page} of the archive is damaged at this node: use another node, and replace this one");
             }
+            Self::Diverged => "this node's state differs from that of a majority: use another node, and see this one's health",
             Self::QueryPanicked => "the query has panicked: correct the state machine",
             Self::NeedsLevel(level) => {
                 return write!(f, "ENCODING needs level {level}: upgrade and start all members first");
@@ -577,14 +584,21 @@ impl fmt::Display for Halt {
             Self::ForeignState => f.write_str(
                 "the stamp of the state on disk is damaged, or of another cluster: restore this node's own files, or replace it",
             ),
-            Self::UnreadableCommand(index) => {
-                write!(f, "the command at {index} cannot be decoded: start the release that wrote it")
-            }
+            Self::UnreadableCommand(index) => write!(f, "the command at {index} does not fit the type `Command`: {UNDO_CHANGE}"),
             Self::UnreadableSnapshot(index) => {
-                write!(f, "the snapshot up to {index} cannot be decoded: start the release that wrote it")
+                write!(f, "the snapshot up to {index} does not fit the type `Snapshot`: {UNDO_CHANGE}")
             }
+            Self::RetiredVersion(version) => write!(
+                f,
+                "the stored data have version {version}, which is below MIN_VERSION: run a release that implements it, until \
+                 a later version is active and this node has saved a snapshot"
+            ),
         }
     }
 }
+
+/// The remedy for a stored value that cannot be decoded.
+const UNDO_CHANGE: &str = "start the release that wrote it, or undo the change of the type. Add variants at the end, and keep \
+                           old names with #[serde(rename)]";
 
 impl core::error::Error for Halt {}

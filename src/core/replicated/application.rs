@@ -7,11 +7,13 @@
 #![allow(missing_docs, reason = "the methods without a comment are those of `StateMachine`")]
 
 use alloc::vec::Vec;
+use core::any::type_name;
 use core::time::Duration;
 
 use super::codec::{PartSource, measure};
+use super::digest::ResponseHash;
 use super::parts::{ApplicationParts, decode_application_part};
-use super::{ActiveLevel, Data, Encoded, StateMachine};
+use super::{ActiveLevel, Data, Encoded, PartOf, StateMachine};
 use crate::raft::Index;
 use crate::wire::Encoding;
 
@@ -19,8 +21,12 @@ use crate::wire::Encoding;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Constants {
     pub version: u32,
+    pub min_version: u32,
     pub encoding: Encoding,
     pub name: &'static str,
+    /// The names of the types of commands and of snapshot parts, for errors.
+    pub command_type: &'static str,
+    pub part_type: &'static str,
 }
 
 /// An encoded command, with the properties that a replica needs in order to admit it.
@@ -99,6 +105,8 @@ pub trait Retainable {
 
     /// `None` if the response does not read back as written.
     fn encode(&self, encoding: Encoding) -> Option<Encoded>;
+
+    fn outline(&self) -> ResponseHash;
 }
 
 impl<R: Data> Retainable for R {
@@ -109,11 +117,22 @@ impl<R: Data> Retainable for R {
     fn encode(&self, encoding: Encoding) -> Option<Encoded> {
         Encoded::with(encoding, self)
     }
+
+    fn outline(&self) -> ResponseHash {
+        ResponseHash::of(self)
+    }
 }
 
 impl<S: StateMachine> Hooks for S {
     fn constants(&self) -> Constants {
-        Constants { version: S::VERSION, encoding: S::ENCODING, name: S::APPLICATION }
+        Constants {
+            version: S::VERSION,
+            min_version: S::MIN_VERSION,
+            encoding: S::ENCODING,
+            name: S::APPLICATION,
+            command_type: type_name::<S::Command>(),
+            part_type: type_name::<PartOf<S>>(),
+        }
     }
 
     fn advance(&mut self, index: Index, elapsed: Duration) {
@@ -162,7 +181,7 @@ impl<S: StateMachine> Application for S {
 
     fn prepare(command: S::Command) -> PreparedCommand {
         PreparedCommand {
-            version: S::version_of(&command),
+            version: S::version_of(&command).max(S::MIN_VERSION),
             may_grow: S::may_grow(&command),
             is_keep_alive: S::is_keep_alive(&command),
             encoded: Encoded::with(S::ENCODING, &command),

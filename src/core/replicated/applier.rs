@@ -65,6 +65,11 @@ pub(crate) trait Replicated {
     fn empty(&self) -> Self;
 
     fn is_copying_snapshot(&self) -> bool;
+
+    /// Whether the active version is below [`MIN_VERSION`](super::StateMachine::MIN_VERSION).
+    fn is_retired(&self) -> bool {
+        false
+    }
 }
 
 impl<S: super::StateMachine> Replicated for S {
@@ -132,6 +137,10 @@ pub(crate) struct Applier<T, C, E> {
     /// Has the same effect as `hides_priority`, while we would make a bad leader, for example because our
     /// disk is full or has a corrupt page. See `repair.rs`.
     pub(super) is_impaired: bool,
+    /// Whether a majority contradicts our state (see `digest.rs`). We then send no snapshot, because it could
+    /// turn a follower, and with it the majority. We also keep the log as long as the disk allows, so that
+    /// the right release can rebuild the state from it.
+    pub(super) is_overruled: bool,
     /// Set if the state is on disk.
     pub(super) external: Option<Box<External<C>>>,
 }
@@ -188,6 +197,7 @@ where
             level: 0,
             hides_priority: false,
             is_impaired: false,
+            is_overruled: false,
             external: None,
         }
     }
@@ -198,7 +208,7 @@ where
         let (is_leveled, (known, pages)) = (self.encoding.is_some(), self.archive.covered);
         let hides_priority = self.hides_priority || self.is_impaired;
         let level = self.level;
-        let is_renewing = self.is_renewing;
+        let withholds_snapshot = self.is_renewing || self.is_overruled;
         let notices = &mut self.notices;
         let mut external = self.external.as_deref_mut();
         let known = external.as_ref().map_or(known, |external| external.copy.unwrap_or_default());
@@ -211,7 +221,9 @@ where
                 Effect::Send { message, .. } if snapshot_in(&message).is_some_and(|last| last != known) => {
                     return;
                 }
-                Effect::Send { message, .. } if is_renewing && snapshot_in(&message).is_some() => return,
+                Effect::Send { message, .. } if withholds_snapshot && snapshot_in(&message).is_some() => {
+                    return;
+                }
                 Effect::Send { to, message, release }
                     if (is_leveled || pages > 0) && snapshot_in(&message).is_some() =>
                 {
@@ -254,7 +266,7 @@ where
             }
             let Some((notice, release)) = self.notices.pop_front() else {
                 self.renew_outdated_snapshot(cx.now());
-                if self.is_snapshot_due() {
+                if self.is_snapshot_due() && !self.is_overruled {
                     self.compact(SnapshotReason::Growth, cx.now());
                 }
                 match self.work {
@@ -362,7 +374,9 @@ where
         // A backup may be copying the state.
         let is_able =
             matches!(self.work, Work::None) && !self.is_disk_full && !self.state.is_copying_snapshot();
-        let begins = is_able && self.raft.permit_snapshot(self.applied.index, reason, now);
+        // A new cluster begins at version 0. If that is retired, we could not restore a snapshot of it.
+        let is_useful = !self.state.is_retired();
+        let begins = is_able && is_useful && self.raft.permit_snapshot(self.applied.index, reason, now);
         if begins {
             self.begin_save();
         }
@@ -406,7 +420,7 @@ where
     fn begin_save(&mut self) {
         self.unsaved_bytes = self.unsaved_bytes.saturating_add(self.log_bytes);
         (self.log_bytes, self.snapshot_bytes) = (0, 0);
-        let encoder = Encoder::new(self.state.parts(), self.encoding.unwrap_or_default());
+        let encoder = Encoder::new(self.state.parts(), self.encoding.unwrap_or(Encoding::Postcard));
         self.work = Work::Save { index: self.applied.index, pages: self.archive.sealed, chunk: 0, encoder };
     }
 

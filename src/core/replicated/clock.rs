@@ -7,10 +7,10 @@
 //! of `Timer::Clock`.
 
 use alloc::collections::BTreeMap;
-use core::mem::take;
 use core::time::Duration;
 
 use super::application::Application;
+use super::applier::Replicated;
 use super::budget::COPY_POLL;
 use super::level::Levels;
 use super::request::pending::IGNORED;
@@ -102,6 +102,7 @@ impl<S: Application> Replica<S> {
         self.continue_catching_up(cx);
         self.on_quota_interval(cx);
         self.on_repair_interval(cx);
+        self.on_retirement_interval(cx.now());
         self.continue_dispute(cx);
         if self.raft().is_leader() {
             self.advance_log_time(cx);
@@ -114,6 +115,10 @@ impl<S: Application> Replica<S> {
     /// Proposes an `Advance` for the time since the last one, if there is a session or a deadline that could
     /// expire. We never retry the entry: losing it only makes things expire later.
     fn advance_log_time(&mut self, cx: &mut impl Context<Self>) {
+        // A new cluster may still wait for its first version, and we would halt at an entry before that.
+        if self.applier.state.is_retired() {
+            return;
+        }
         if self.clock.alarm.is_some() {
             // If we were stalled, for example in a paused process, lease renewals have queued up and will
             // follow this entry in the log. Counting the whole stall would expire all those leases first, so
@@ -158,9 +163,12 @@ impl<S: Application> Replica<S> {
         }
     }
 
-    pub(super) fn on_supports(&mut self, from: NodeId, version: u32) {
+    pub(super) fn on_supports(&mut self, from: NodeId, version: u32, cx: &mut impl Context<Self>) {
         if self.raft().is_leader() && self.raft().membership().get(from).is_some() {
             self.clock.reports.insert(from, version);
+            if self.choose_first_version(cx) {
+                self.check_levels(cx);
+            }
         }
     }
 
@@ -171,17 +179,30 @@ impl<S: Application> Replica<S> {
             .map(|member| member.node)
     }
 
-    /// Proposes the highest version that all members support, learners included, if that is above the active
-    /// one. Otherwise, if we support a higher version, asks the members for theirs again.
+    /// The highest version that all members support, learners included. `None` while that depends on a member
+    /// that has not reported in this interval.
+    pub(super) fn common_version(&self) -> Option<u32> {
+        let reports = || self.other_members().map(|node| self.clock.reports.get(&node).copied());
+        let lowest = reports().flatten().fold(self.supported_version(), u32::min);
+        (lowest <= self.version() || reports().all(|report| report.is_some())).then_some(lowest)
+    }
+
+    /// Proposes the common version, if that is above the active one. Otherwise, if we support a higher
+    /// version, asks the members for theirs again.
     fn raise_version(&mut self, cx: &mut impl Context<Self>) {
-        let reports = take(&mut self.clock.reports);
-        let versions = self.other_members().map(|node| reports.get(&node).copied().unwrap_or(0));
-        let version = versions.fold(self.supported_version(), u32::min);
-        if version > self.version() {
+        let raised = self.common_version().filter(|version| *version > self.version());
+        self.clock.reports.clear();
+        if let Some(version) = raised {
             self.propose(IGNORED, Operation::SetVersion(version), cx);
         } else if self.supported_version() > self.version() {
+            self.ask_versions(cx);
+        }
+    }
+
+    pub(super) fn ask_versions(&self, cx: &mut impl Context<Self>) {
+        for node in self.other_members().filter(|node| !self.clock.reports.contains_key(node)) {
             // The question says nothing about our durable state, so it need not wait for an fsync.
-            self.other_members().for_each(|node| cx.send_immediate(node, Message::AskVersion));
+            cx.send_immediate(node, Message::AskVersion);
         }
     }
 }

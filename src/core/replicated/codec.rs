@@ -15,7 +15,8 @@ use core::hash::{Hash, Hasher};
 use serde::{Deserialize, Serialize};
 
 use super::Data;
-use crate::wire::{EncodeError, Encoding};
+use crate::versions::CHECKS_LEVEL;
+use crate::wire::{EncodeError, Encoding, checked};
 use crate::{Payload, Run};
 
 /// An encoded command. Clones share the bytes.
@@ -39,11 +40,31 @@ impl Encoded {
     pub fn decode<C: Data>(&self) -> Option<C> {
         Encoding::decode(&self.0).ok()
     }
+
+    /// This command as it may enter a log at `level`. Callers encode their commands without knowing the
+    /// level, so we remove the checksum afterwards (see [`encoding_at`]).
+    pub(super) fn at_level(&self, level: u32) -> Self {
+        let plain = (level < CHECKS_LEVEL).then(|| checked::without_checksum(&self.0)).flatten();
+        plain.map_or_else(|| self.clone(), |bytes| Self(bytes.into()))
+    }
 }
 
+/// The checksum of [`Encoding::Checked`] does not count. Raft's allowance for each entry covers it.
 impl Payload for Encoded {
     fn size_bytes(&self) -> usize {
-        self.0.len()
+        checked::len_without_checksum(&self.0)
+    }
+}
+
+/// The encoding in which a group at `level` writes the values of a state machine that asks for `wanted`.
+///
+/// Below `CHECKS_LEVEL`, a replica may run a release that cannot read a checksum. Its values would also be
+/// shorter than ours, so it would evict other responses than we do.
+#[must_use]
+pub const fn encoding_at(wanted: Encoding, level: u32) -> Encoding {
+    match wanted {
+        Encoding::Checked if level < CHECKS_LEVEL => Encoding::Postcard,
+        wanted => wanted,
     }
 }
 

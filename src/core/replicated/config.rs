@@ -152,6 +152,14 @@ impl Config {
         Ok(())
     }
 
+    /// The highest version that a node runs, if its state machine implements those from `oldest` to `newest`.
+    pub(crate) fn supported_version(&self, oldest: u32, newest: u32) -> Result<u32, ConfigError> {
+        require!(oldest <= newest, "MIN_VERSION", "is {oldest}, but must be at most VERSION, {newest}");
+        let limit = self.max_version;
+        require!(oldest <= limit, "max_version", "is {limit}, but must be at least MIN_VERSION, {oldest}");
+        Ok(newest.min(limit))
+    }
+
     /// The Raft node of replica `me`.
     #[must_use]
     pub fn raft_member(&self, me: NodeId) -> raft::Member {

@@ -59,6 +59,10 @@ impl<S: Application> Detached<S> {
     pub(super) fn end_snapshot(&mut self) -> Result<(), Halt> {
         self.covered = self.state.sealed;
         self.state.announce_level();
+        // A store without a snapshot begins with the empty state, whose version does not matter.
+        if self.last.index > Index(0) && self.state.is_retired() {
+            return Err(Halt::RetiredVersion(self.state.version));
+        }
         if self.rest.is_empty() { Ok(()) } else { Err(Halt::UnreadableSnapshot(self.last.index)) }
     }
 
@@ -67,6 +71,7 @@ impl<S: Application> Detached<S> {
         self.last = Position { term: entry.term, index };
         match entry.command().map(|operation| self.state.apply(index, operation.clone())) {
             Some(Outcome::Unreadable) => Err(Halt::UnreadableCommand(index)),
+            Some(Outcome::Retired) => Err(Halt::RetiredVersion(self.state.version)),
             _ => self.check_support(),
         }
     }
@@ -87,11 +92,7 @@ impl<S: Application> Detached<S> {
     pub(super) fn into_snapshot(mut self, index: Index) -> (EncoderOf<S>, Vec<Arc<Chunk>>) {
         self.state.application.index_jumped(self.last.index, index);
         self.state.take_pages();
-        let encoding = if self.state.rules.level > 0 {
-            self.state.application.constants().encoding
-        } else {
-            Encoding::Postcard
-        };
+        let encoding = if self.state.rules.level > 0 { self.state.encoding() } else { Encoding::Postcard };
         (Encoder::new(self.state.parts_without_sessions(), encoding), self.state.new_pages)
     }
 }

@@ -10,17 +10,31 @@
 //! Suspected and outvoted replicas both count as diverged. A member that does not reply, or lacks the
 //! capability [`DISPUTES`](crate::versions::DISPUTES), counts for neither side. As long as all digests are
 //! equal, there are no disputes.
+//!
+//! An outvoted replica is also *overruled* if the majority agrees on one digest. It then rejects requests
+//! until a majority agrees with it. It stores that verdict, because after a restart it would otherwise give
+//! wrong answers until the next comparison.
+//!
+//! A state without a digest of its own compares a hash of its responses (see `digest/responses.rs`). A digest
+//! of that kind is never compared with one that the application has computed, because a new release may add
+//! a `digest` while the other replicas still lack it.
+
+mod responses;
 
 use alloc::collections::BTreeMap;
+use core::mem::take;
 
+pub use self::responses::ResponseHash;
 use super::application::Application;
 use super::request::pending::IGNORED;
-use super::{Message, Notice, Operation, Replica};
+use super::{Cause, Message, Notice, Operation, Replica};
+use crate::durable::{DurableState, Record, RecoverError};
 use crate::id::NodeId;
 use crate::machine::Context;
 use crate::quorum::SlotSet;
-use crate::raft::{Index, Status};
+use crate::raft::{Cell, Entry, Index, OVERRULED, Status};
 use crate::time::Time;
+use crate::versions::CHECKS_LEVEL;
 
 /// How many recent digests we keep for each member. A member that lags by more comparisons than this is not
 /// compared.
@@ -37,9 +51,11 @@ pub(super) struct Digests {
     suspicion: Option<Suspicion>,
     /// The first entry at which this replica differed from a majority.
     outvoted: Option<Index>,
-    /// Whether a majority has agreed on one digest that differs from ours. Only then is our digest a reason
-    /// to hand over the leadership: if all replicas differ, no other leader would be better.
-    pub(super) is_overruled: bool,
+    /// The latest entry at which a majority agreed on one digest that differs from ours. Only then do we
+    /// reject requests and hand over the leadership: if all replicas differ, no other one would be better.
+    overruled: Option<Index>,
+    /// Whether the cell [`OVERRULED`] is set.
+    is_verdict_stored: bool,
     /// The recent digests of each member, including ourselves, by index. Empty until the first dispute.
     reports: BTreeMap<NodeId, BTreeMap<Index, u64>>,
 }
@@ -54,16 +70,40 @@ struct Suspicion {
 }
 
 impl Digests {
+    pub(super) fn recover(
+        stored: &(impl DurableState<Cell, Entry<Operation>> + ?Sized),
+    ) -> Result<Self, RecoverError> {
+        let overruled = match stored.cell(OVERRULED)? {
+            Some(Cell::Overruled(index)) => Some(index),
+            Some(_) => {
+                return Err(RecoverError::Inconsistent("the cell for a divergence has another content"));
+            }
+            None => None,
+        };
+        Ok(Self { overruled, is_verdict_stored: overruled.is_some(), ..Self::default() })
+    }
+
+    pub(super) const fn is_overruled(&self) -> bool {
+        self.overruled.is_some()
+    }
+
     pub(super) fn diverged(&self) -> Option<Index> {
-        self.suspicion.map(|suspicion| suspicion.first).into_iter().chain(self.outvoted).min()
+        let suspected = self.suspicion.map(|suspicion| suspicion.first);
+        [suspected, self.outvoted, self.overruled].into_iter().flatten().min()
     }
 
     fn report(&self, node: NodeId, index: Index) -> Option<u64> {
         self.reports.get(&node)?.get(&index).copied()
     }
 
+    /// The digests at `index` that can be compared with ours.
     fn reports_at(&self, index: Index) -> impl Iterator<Item = (NodeId, u64)> {
-        self.reports.iter().filter_map(move |(node, digests)| Some((*node, *digests.get(&index)?)))
+        let all = self.reports.iter().filter_map(move |(node, digests)| Some((*node, *digests.get(&index)?)));
+        all.filter(|(_, digest)| self.is_comparable(*digest))
+    }
+
+    fn is_comparable(&self, digest: u64) -> bool {
+        self.latest.is_some_and(|(_, own, _)| ResponseHash::is_digest(own) == ResponseHash::is_digest(digest))
     }
 
     fn record(&mut self, node: NodeId, index: Index, digest: u64) {
@@ -83,9 +123,13 @@ impl<S: Application> Replica<S> {
         // first still waits. That is harmless: `compare_digest` compares only digests of the same entry, so
         // at worst it skips a comparison.
         let is_due = self.digests.is_stale && self.level() > 0 && !self.state().is_copying_snapshot();
-        if is_due && (self.digests.latest.is_some() || self.has_digests()) {
+        if is_due && (self.digests.latest.is_some() || self.level() >= CHECKS_LEVEL || self.has_digests()) {
             self.propose(IGNORED, Operation::TakeDigest, cx);
         }
+    }
+
+    pub(super) const fn is_overruled(&self) -> bool {
+        self.digests.is_overruled()
     }
 
     fn has_digests(&self) -> bool {
@@ -111,7 +155,13 @@ impl<S: Application> Replica<S> {
         }
         let digest = match &self.applier.external {
             Some(external) => external.digest.filter(|(at, _)| *at == index).map(|(_, digest)| digest),
-            None => self.state().digest(),
+            None => self.state().digest().or_else(|| {
+                self.applier
+                    .state
+                    .response_hash
+                    .filter(|_| self.level() >= CHECKS_LEVEL)
+                    .map(ResponseHash::digest)
+            }),
         };
         let Some(digest) = digest else { return };
         (self.digests.latest, self.digests.is_stale) = (Some((index, digest, now)), false);
@@ -131,7 +181,8 @@ impl<S: Application> Replica<S> {
         digest: u64,
         cx: &mut impl Context<Self>,
     ) {
-        if self.digests.latest.is_some_and(|(at, own, _)| at == index && own != digest) {
+        let differs = self.digests.latest.is_some_and(|(at, own, _)| at == index && own != digest);
+        if differs && self.digests.is_comparable(digest) {
             let first = self.digests.suspicion.map_or(index, |suspicion| suspicion.first);
             self.digests.suspicion = Some(Suspicion { first, last: index, leader: peer });
             // Digests depend only on committed entries, so the notice need not wait for an fsync.
@@ -149,12 +200,17 @@ impl<S: Application> Replica<S> {
     /// has yet to report for the same entry. Runs once per `clock_interval`, because messages may be lost and
     /// members may restart.
     pub(super) fn continue_dispute(&mut self, cx: &mut impl Context<Self>) {
+        // After a restart, we may have no digest that is recent enough to overturn our stored verdict.
+        if self.digests.overruled > self.digests.latest.map(|(index, ..)| index) {
+            self.ask_for_comparison(cx);
+        }
         let members = self.applier.raft.membership();
         self.digests
             .reports
             .retain(|node, _| members.get(*node).is_some_and(|it| it.status != Status::Removed));
         let Some((index, digest, _)) = self.digests.latest else { return };
         let is_disputed = self.digests.suspicion.is_some()
+            || self.is_overruled()
             || self.digests.reports_at(index).any(|(_, other)| other != digest);
         if !is_disputed && self.digests.reports.values().all(|digests| digests.contains_key(&index)) {
             return;
@@ -188,10 +244,18 @@ impl<S: Application> Replica<S> {
                 // or a snapshot skipped it. Ask the leader for a new comparison, so that we can take part.
                 let is_skipped =
                     index <= self.applied() && self.digests.latest.is_none_or(|(at, ..)| at < index);
-                if let Some(leader) = self.raft().leader().filter(|_| is_skipped) {
-                    cx.send_immediate(leader, Message::AskComparison);
+                if is_skipped {
+                    self.ask_for_comparison(cx);
                 }
             }
+        }
+    }
+
+    fn ask_for_comparison(&mut self, cx: &mut impl Context<Self>) {
+        match self.raft().leader() {
+            Some(leader) if leader == self.raft().id() => self.digests.is_stale = true,
+            Some(leader) => cx.send_immediate(leader, Message::AskComparison),
+            None => {}
         }
     }
 
@@ -229,6 +293,13 @@ impl<S: Application> Replica<S> {
             if self.digests.suspicion.is_some_and(|it| it.last <= index && is_informed(it.leader)) {
                 self.digests.suspicion = None;
             }
+            if self.digests.overruled.is_some_and(|at| at <= index) && self.covers_history(own) {
+                self.digests.overruled = None;
+                self.applier.is_overruled = false;
+                if take(&mut self.digests.is_verdict_stored) {
+                    cx.persist(Record::Remove { cell: OVERRULED });
+                }
+            }
         } else if self.is_majority(index, |digest| digest != own) {
             let opponent = self.digests.reports_at(index).find(|(_, digest)| *digest != own);
             if let Some((peer, _)) = opponent.filter(|_| self.digests.diverged().is_none()) {
@@ -236,9 +307,34 @@ impl<S: Application> Replica<S> {
             }
             let has_winner =
                 self.digests.reports_at(index).any(|(_, one)| self.is_majority(index, |other| other == one));
-            self.digests.is_overruled |= has_winner;
             self.digests.outvoted.get_or_insert(index);
+            if has_winner {
+                self.overrule(index, cx);
+            }
         }
+    }
+
+    /// Stops answering, because a majority agrees on another digest than ours at `index`.
+    fn overrule(&mut self, index: Index, cx: &mut impl Context<Self>) {
+        self.digests.overruled = self.digests.overruled.max(Some(index));
+        self.applier.is_overruled = true;
+        for key in self.pending.keys() {
+            if self.pending.get(key).is_some_and(|request| request.needs_right_state()) {
+                self.fail(key, Cause::Diverged, cx);
+            }
+        }
+        // Below `CHECKS_LEVEL` the operator may return to a release that cannot read the cell.
+        if !self.digests.is_verdict_stored && self.level() >= CHECKS_LEVEL {
+            self.digests.is_verdict_stored = true;
+            cx.persist(Record::Put { cell: OVERRULED, value: Cell::Overruled(index) });
+        }
+    }
+
+    /// Whether `digest` depends on all earlier commands, so that an agreement on it shows that a replica is
+    /// right again. A state on disk hashes only the responses since the previous comparison, so no agreement
+    /// overturns a verdict on such a digest.
+    fn covers_history(&self, digest: u64) -> bool {
+        self.applier.external.is_none() || !ResponseHash::is_digest(digest)
     }
 
     fn is_majority(&self, index: Index, counts: impl Fn(u64) -> bool) -> bool {

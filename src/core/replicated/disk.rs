@@ -55,6 +55,7 @@ use self::planner::{Plan, Planner};
 use self::saving::Saver;
 use super::application::Application;
 use super::backlog::Backlog;
+use super::digest::ResponseHash;
 use super::health::{Condition, Progress};
 use super::replica::EncoderOf;
 use super::request::pending::IGNORED;
@@ -84,6 +85,8 @@ pub struct OnDisk<S: Application, E = EncoderOf<S>> {
     /// The committed entries that are in no batch yet.
     queue: Backlog<Operation>,
     planner: Planner,
+    /// See [`Plan::hash_responses`].
+    recent_responses: Option<ResponseHash>,
     /// The job of the worker that changes the database.
     work: Option<Work>,
     loading: Loading<Sessions<S, S::Response>>,
@@ -114,10 +117,12 @@ impl<S: Application> OnDisk<S> {
         stamp.iter().try_for_each(|stamp| stamp.check_for(replica))?;
         replica.applier.external = Some(External::new(state_bytes).into());
         replica.applier.raft.set_on_disk();
+        replica.applier.state.response_hash = None;
         Ok(Self {
             stamp,
             queue: Backlog::EMPTY,
             planner: Planner::after(&replica.applier.state, replica.applier.applied),
+            recent_responses: Some(ResponseHash::EMPTY),
             work: None,
             loading: Loading::default(),
             saver: Saver::default(),

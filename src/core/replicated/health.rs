@@ -161,6 +161,8 @@ pub enum Condition {
     LeaderUnreachable(NodeId),
     /// A call of its state on disk has lasted this long, which is more than a second. Requests wait behind it.
     Applying(Duration),
+    /// A majority agrees on another state than this node's, so it [rejects](crate::replicated#divergence) writes and all but local reads.
+    Diverged,
 }
 
 /// The progress of a long operation.
@@ -247,6 +249,7 @@ impl Condition {
             Self::DiskFull => "disk_full",
             Self::LeaderUnreachable(_) => "leader_unreachable",
             Self::Applying(_) => "applying",
+            Self::Diverged => "diverged",
         }
     }
 }
@@ -286,6 +289,10 @@ impl fmt::Display for Condition {
             Self::LeaderUnreachable(leader) => write!(
                 f,
                 "cannot reach the leader {leader}: check its address, and this host's resolver and firewall"
+            ),
+            Self::Diverged => f.write_str(
+                "diverged: a majority has another state. If this node runs another release, start the majority's; otherwise \
+                 make `apply` deterministic, and replace this node",
             ),
             Self::Ready | Self::Joining { .. } | Self::Stopping | Self::Stopped => f.write_str(self.name()),
         }

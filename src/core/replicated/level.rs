@@ -5,19 +5,22 @@
 //! support, and raises the level through the log once all of them support it.
 //!
 //! The leader cannot ask a node before it is added, so a node with an old release can still become a learner.
-//! `for_peer` drops all messages of a higher level to it, so it stays behind and is not promoted. The leader
-//! reports it with `Notice::Outdated`.
+//! The leader reports it with `Notice::Outdated`, and does not promote it. Up to level 2, the node's
+//! capabilities show its level, and `for_peer` drops all messages of a higher one, so it stays behind. Later
+//! levels have no capability, and add no message that a node of level 2 could not decode. Such a node halts
+//! at the entry that raises the level, and `hold_outdated` prevents its promotion.
 
 use alloc::collections::BTreeMap;
 
 use super::application::Application;
+use super::codec::encoding_at;
 use super::request::pending::IGNORED;
 use super::{ActiveLevel, Message, Notice, Operation, Replica, Rules, SessionId};
 use crate::id::NodeId;
 use crate::machine::{Capabilities, Context, Machine};
 use crate::raft::{self, Raft};
 use crate::time::Time;
-use crate::versions::{DISPUTES, LEVEL_1, LEVEL_2, PAGES, ROOM, SERVICE_LEVEL, VERSION_REPLY};
+use crate::versions::{CHECKS_LEVEL, DISPUTES, LEVEL_1, LEVEL_2, PAGES, ROOM, SERVICE_LEVEL, VERSION_REPLY};
 use crate::wire::Encoding;
 
 /// The capabilities of every replica, whatever its state machine is.
@@ -54,7 +57,7 @@ impl<S: Application> Replica<S> {
     /// Whether writes must wait because the state machine uses an encoding other than postcard, which members
     /// may be unable to decode before level 1.
     pub(super) fn lacks_encoding(&self) -> bool {
-        self.state().constants().encoding != Encoding::Postcard && self.level() == 0
+        self.level() == 0 && encoding_at(self.state().constants().encoding, 0) != Encoding::Postcard
     }
 
     /// Called when the version or the level may have changed. Wakes the writes that waited for that, and
@@ -62,12 +65,34 @@ impl<S: Application> Replica<S> {
     pub(super) fn on_upgraded(&mut self) {
         self.is_unblocked = true;
         self.applier.level = self.level();
-        self.applier.encoding = (self.level() > 0).then_some(self.state().constants().encoding);
+        self.applier.encoding = (self.level() > 0).then(|| self.applier.state.encoding());
+        self.hold_outdated();
+    }
+
+    /// At the leader: keeps Raft from promoting the members that have not reported the active level. As a
+    /// voter, such a member would halt, and the cluster would tolerate one failure fewer.
+    fn hold_outdated(&mut self) {
+        for slot in 0..self.raft().peers().len() {
+            let member = self.raft().membership().members().get(slot);
+            let is_outdated = self.level() >= CHECKS_LEVEL
+                && member.is_some_and(|member| self.reported_level(member.node) < self.level());
+            self.applier.raft.hold_promotion(slot, is_outdated);
+        }
+    }
+
+    /// Called when the leader or the members change. If a promotion now waits for a report, we ask for it
+    /// right away instead of in the next interval.
+    pub(super) fn check_learners(&mut self, cx: &mut impl Context<Self>) {
+        self.hold_outdated();
+        if self.level() >= CHECKS_LEVEL && self.raft().is_leader() {
+            self.ask_levels(cx);
+        }
     }
 
     /// Runs at the leader once per `clock_interval`. Asks the members that have not yet reported our level,
     /// and proposes new rules if possible.
     pub(super) fn check_levels(&mut self, cx: &mut impl Context<Self>) {
+        self.choose_first_version(cx);
         let (wanted, members) = (self.supported_level(), self.applier.raft.membership());
         // While the level is still to be raised, discard the reports of the last interval. Their senders may
         // have been downgraded since.
@@ -79,6 +104,9 @@ impl<S: Application> Replica<S> {
     }
 
     pub(super) fn ask_levels(&self, cx: &mut impl Context<Self>) {
+        if self.founding.awaits_versions() {
+            return self.ask_versions(cx);
+        }
         for node in self.other_members().filter(|node| self.reported_level(*node) < self.supported_level()) {
             // The question says nothing about our durable state, so it need not wait for an fsync.
             cx.send_immediate(node, ASK_LEVEL);
@@ -93,6 +121,7 @@ impl<S: Application> Replica<S> {
             // The notice is only a diagnostic, so it need not wait for an fsync.
             cx.notify_immediate(Notice::Outdated { peer, level: self.level() });
         }
+        self.hold_outdated();
         self.propose_rules(cx);
         if reported < 2 {
             self.end_founding(cx);
@@ -120,7 +149,8 @@ impl<S: Application> Replica<S> {
             max_response_bytes: self.config.max_response_bytes,
             max_session_bytes: self.config.max_session_bytes,
         };
-        if rules.level > 0 && rules != self.applier.state.rules && !self.clock.levels.is_proposed {
+        let is_new = rules.level > 0 && rules != self.applier.state.rules;
+        if is_new && !self.clock.levels.is_proposed && !self.founding.awaits_versions() {
             self.clock.levels.is_proposed = true;
             let operation = if rules.level >= 2 && self.level() < 2 {
                 Operation::Upgrade { rules, id_offset: self.new_id_offset(cx.now()) }
@@ -186,12 +216,12 @@ const fn level_of(peer: Capabilities) -> u32 {
     match (peer.contains(LEVEL_1), peer.contains(LEVEL_2)) {
         (false, _) => 0,
         (true, false) => 1,
-        (true, true) => 2,
+        (true, true) => u32::MAX,
     }
 }
 
 fn exceeds_level(message: &raft::Message<Operation>, level: u32) -> bool {
-    level < SERVICE_LEVEL
+    level < u32::MAX
         && matches!(message, raft::Message::AppendEntries { entries, .. }
             if entries.iter().filter_map(raft::Entry::command).any(|operation| operation.level() > level))
 }

@@ -217,6 +217,7 @@ pub struct Rules {
     /// The version of this library's own operations and snapshots. A cluster begins at level 0, and the leader raises the
     /// level once all members support it. Level 1 adds limits of responses, released sessions, digests and other encodings.
     /// Level 2 adds the [id offset](super::ActiveLevel::id_offset), and [notifies](super::StateMachine::set_level) the state machine.
+    /// Level 3 adds the [checksums](crate::wire::Encoding::Checked) of values, and the [comparison](super#divergence) of responses.
     pub level: u32,
     /// The leader's [`max_response_bytes`](super::Config::max_response_bytes).
     pub max_response_bytes: u64,

@@ -12,14 +12,17 @@ use alloc::vec::{self, Vec};
 use serde::{Deserialize, Serialize};
 
 use super::application::{Application, Retainable};
+use super::applier::Replicated;
 use super::archive::Sealed;
-use super::codec::PartSource;
+use super::codec::{PartSource, encoding_at};
+use super::digest::ResponseHash;
 use super::disk::FilePart;
 use super::disk::contents::Content;
 use super::session::Session;
 use super::sessions::Sessions;
 use super::{Data, Encoded, Rules, SessionId, SessionLimits};
 use crate::machine::Never;
+use crate::versions::CHECKS_LEVEL;
 use crate::wire::{self, EncodeError, Encoding};
 
 /// The first bytes of a [`Part::Session`] in postcard.
@@ -50,6 +53,8 @@ pub(super) enum Part {
     Content(Content),
     /// Only for a state on disk: a part of its files.
     File(FilePart),
+    /// The hash of all responses, from level 3 on. A backup omits it, so a restored cluster begins a new one.
+    ResponseHash(ResponseHash),
 }
 
 /// A part of the application's state. The two placeholder variants give `Application` the same discriminant
@@ -99,6 +104,7 @@ pub struct Parts<R, I> {
     rules: Option<Rules>,
     id_offset: Option<u64>,
     sealed: Option<Sealed>,
+    response_hash: Option<ResponseHash>,
     sessions: vec::IntoIter<(Part, Inlined<R>)>,
     released: vec::IntoIter<SessionId>,
     responses: vec::IntoIter<(SessionId, u64, Option<R>)>,
@@ -107,22 +113,25 @@ pub struct Parts<R, I> {
 
 impl<R: Retainable, I: PartSource> PartSource for Parts<R, I> {
     fn next_part(&mut self, encoding: Encoding) -> Option<Result<Vec<u8>, EncodeError>> {
+        // Our own parts never change, so they need no checksum.
+        let own = if encoding == Encoding::Checked { Encoding::Postcard } else { encoding };
         let version = self.version.take().map(Part::Version);
         let leading = version
             .or_else(|| self.rules.take().map(Part::Rules))
             .or_else(|| self.id_offset.take().map(Part::IdOffset))
-            .or_else(|| self.sealed.take().map(Part::Archive));
+            .or_else(|| self.sealed.take().map(Part::Archive))
+            .or_else(|| self.response_hash.take().map(Part::ResponseHash));
         if let Some(part) = leading {
-            return Some(encoding.encode(&part));
+            return Some(own.encode(&part));
         }
         if let Some((session, responses)) = self.sessions.next() {
-            return Some(encode_session(encoding, &session, &responses));
+            return Some(encode_session(own, &session, &responses));
         }
         let of_session = self.released.next().map(Part::Released).or_else(|| {
             let (id, number, response) = self.responses.next()?;
             Some(Part::Response(id, number, response.and_then(|it| it.encode(self.encoding))))
         });
-        of_session.map(|part| encoding.encode(&part)).or_else(|| self.application.next_part(encoding))
+        of_session.map(|part| own.encode(&part)).or_else(|| self.application.next_part(encoding))
     }
 }
 
@@ -171,6 +180,7 @@ impl<S: Application> Sessions<S, S::Response> {
             released.extend(session.is_released.then_some(id));
         }
         Parts {
+            response_hash: self.response_hash.filter(|_| self.rules.level >= CHECKS_LEVEL),
             sessions: sessions.into_iter(),
             released: released.into_iter(),
             responses: responses.into_iter(),
@@ -178,13 +188,19 @@ impl<S: Application> Sessions<S, S::Response> {
         }
     }
 
+    /// The encoding of the application's values at the active level.
+    pub(super) fn encoding(&self) -> Encoding {
+        encoding_at(self.application.constants().encoding, self.rules.level)
+    }
+
     pub(super) fn parts_without_sessions(&self) -> Parts<S::Response, S::Parts> {
         Parts {
-            encoding: self.application.constants().encoding,
+            encoding: self.encoding(),
             version: Some(self.version),
             rules: (self.rules.level > 0).then_some(self.rules),
             id_offset: (self.rules.level > 1).then_some(self.id_offset),
             sealed: (self.sealed.pages > 0).then_some(self.sealed),
+            response_hash: None,
             sessions: vec::IntoIter::default(),
             released: vec::IntoIter::default(),
             responses: vec::IntoIter::default(),
@@ -195,10 +211,15 @@ impl<S: Application> Sessions<S, S::Response> {
     /// Restores one part of a snapshot. Returns false if it cannot be decoded. Most parts belong to the
     /// application, so we try that first.
     pub(super) fn add_part(&mut self, bytes: &[u8]) -> bool {
-        if self.application.restore_part(bytes) {
+        // The first part is the version. If that is retired, the application may have no code for its parts.
+        // We skip them, and the caller halts after the last one.
+        let is_retired = self.is_retired();
+        if !is_retired && self.application.restore_part(bytes) {
             return true;
         }
-        let Ok(part) = Encoding::decode(bytes) else { return self.add_inlined_session(bytes).is_some() };
+        let Ok(part) = Encoding::decode(bytes) else {
+            return is_retired || self.add_inlined_session(bytes).is_some();
+        };
         match part {
             Part::Version(version) => self.set_version(version),
             Part::Archive(sealed) => self.sealed = sealed,
@@ -212,6 +233,7 @@ impl<S: Application> Sessions<S, S::Response> {
                 let response = response.and_then(|it| self.application.decode_response(&it));
                 self.record(id, number, response.as_ref());
             }
+            Part::ResponseHash(hash) => self.response_hash = self.response_hash.and(Some(hash)),
             Part::Content(_) | Part::File(_) => return false,
         }
         true

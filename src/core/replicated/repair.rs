@@ -65,7 +65,7 @@ impl<S: Application> Replica<S> {
         let stays_damaged = self.digests.diverged().is_some() && self.raft().is_repaired_by(self.applied());
         // Hand over if we cannot do a leader's job. That includes a state that a majority disagrees with
         // (`is_overruled`): our snapshots would spread it to followers until it became the majority.
-        let should_resign = owes_page || stays_damaged || self.digests.is_overruled || self.is_outgrown();
+        let should_resign = owes_page || stays_damaged || self.is_overruled() || self.is_outgrown();
         let should_resign = should_resign || self.applier.cannot_copy();
         self.applier.is_impaired = should_resign || self.repair.page_report > 0;
         if !self.applier.is_impaired {

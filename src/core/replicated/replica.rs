@@ -1,7 +1,7 @@
 //! `Replica` and its `step` function, which routes each input to the other files of this module.
 
-use super::application::Application;
-use super::applier::{Applier, Encoder, Event, Host};
+use super::application::{Application, Constants};
+use super::applier::{Applier, Encoder, Event, Host, Replicated};
 use super::archive::{ARCHIVE, Archive};
 use super::budget::Budget;
 use super::clock::Clock;
@@ -16,6 +16,7 @@ use super::request::dispatch::{Fence, OwnSession};
 use super::request::pending::{FENCE, Table, Wait};
 use super::request::probe::ProbeNumber;
 use super::request::window::Window;
+use super::retirement::Retirement;
 use super::sessions::Sessions;
 use super::{Cause, Config, Halt, Member, Message, Notice, Operation, Request, SessionId, Status, Timer};
 use crate::durable::{DurableState, Image, Recover, RecoverError};
@@ -50,6 +51,7 @@ pub struct Replica<S: Application, E = EncoderOf<S>> {
     pub(super) digests: Digests,
     pub(super) quota: Quota,
     pub(super) repair: Repair,
+    pub(super) retirement: Retirement,
     pub(super) transfers: Transfers,
     /// Set when something has changed that may let waiting requests proceed, so that `attempt_blocked` runs.
     /// False between steps.
@@ -165,9 +167,9 @@ impl<S: Application> Replica<S> {
             Message::AskVersion => {
                 cx.send_immediate(from, Message::SupportsVersion(self.supported_version()));
             }
-            Message::SupportsVersion(version) => self.on_supports(from, version),
+            Message::SupportsVersion(version) => self.on_supports(from, version, cx),
             Message::Supports(version) => {
-                self.on_supports(from, version);
+                self.on_supports(from, version, cx);
                 self.on_version_reported(from, cx);
             }
             Message::SupportsLevel(level) => self.on_level_reported(from, level, cx),
@@ -210,6 +212,9 @@ impl<S: Application> Replica<S> {
                     self.budget.spend();
                     self.on_applied(outcome, term_before, cx);
                 }
+                Some(Event::Restored) if self.applier.state.is_retired() => {
+                    self.stop(Halt::RetiredVersion(self.version()), cx);
+                }
                 Some(Event::Restored) => self.on_restored(cx),
                 Some(Event::RestoreFailed(index)) => self.stop(Halt::UnreadableSnapshot(index), cx),
                 // The notice is only a diagnostic, so it need not wait for an fsync.
@@ -247,6 +252,10 @@ impl<S: Application> Replica<S> {
                     self.restart_founding(cx.now());
                     self.on_leader_changed(cx);
                     self.continue_catching_up(cx);
+                }
+                if matches!(notice, raft::Notice::LeaderChanged { .. } | raft::Notice::MembersChanged { .. })
+                {
+                    self.check_learners(cx);
                 }
                 cx.emit(Effect::Notify { notice: Notice::Raft(notice), release });
             }
@@ -381,15 +390,20 @@ impl<S: Application> Replica<S> {
         prototype: &S,
     ) -> Result<Self, RecoverError> {
         config.validate(me).map_err(RecoverError::config)?;
+        let Constants { version, min_version, .. } = prototype.constants();
+        let version = config.supported_version(min_version, version).map_err(RecoverError::config)?;
         let raft = Raft::recover(config.raft_member(me), stored, 0)?;
-        let founding = Founding::new(&config, &raft);
+        let founding = Founding::new(&config, version, &raft);
         let mut applier = Applier::new(raft, Sessions::new(prototype.empty()), config.compact_after_bytes);
         applier.archive = Archive::recover(stored)?;
+        let digests = Digests::recover(stored)?;
+        applier.is_overruled = digests.is_overruled();
         Ok(Self {
             applier,
             transfers: Transfers::default(),
             quota: Quota::new(config.max_disk_bytes),
             repair: Repair::default(),
+            retirement: Retirement::default(),
             config: Shared(config),
             pending: Table::EMPTY,
             window: Window::default(),
@@ -400,7 +414,7 @@ impl<S: Application> Replica<S> {
             own_session: OwnSession::None,
             clock: Clock::default(),
             budget: Budget::default(),
-            digests: Digests::default(),
+            digests,
             is_unblocked: false,
             halt: None,
         })

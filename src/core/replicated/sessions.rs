@@ -12,12 +12,13 @@ use core::time::Duration;
 use super::application::{Application, Retainable};
 use super::applier::Replicated;
 use super::archive::Sealed;
+use super::digest::ResponseHash;
 use super::parts::Parts;
 use super::session::Session;
 use super::{ActiveLevel, Cause, CommandNumber, Encoded, Operation, Rules, SessionId, SessionLimits};
 use crate::id::NodeId;
 use crate::raft::{Chunk, Index};
-use crate::versions::SERVICE_LEVEL;
+use crate::versions::{CHECKS_LEVEL, SERVICE_LEVEL};
 
 /// The replicated state: the application's state `S`, its version, and the sessions with their responses `R`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -31,6 +32,10 @@ pub(crate) struct Sessions<S, R> {
     pub(super) id_offset: u64,
     /// The bytes of all retained responses.
     pub(super) bytes: u64,
+    /// The hash of all responses since level 3 became active. `None` for a state on disk, whose responses are
+    /// lost in a restart (see `disk/planner.rs`).
+    #[cfg_attr(feature = "check", permute(skip))]
+    pub(super) response_hash: Option<ResponseHash>,
     #[cfg_attr(feature = "check", permute(skip))]
     pub(super) sealed: Sealed,
     /// The archive pages that the application has just sealed, until `archive_pages` takes them.
@@ -48,6 +53,8 @@ pub(crate) enum Outcome<R> {
     Opened(NodeId, Option<SessionId>),
     /// The command cannot be decoded.
     Unreadable,
+    /// The entry was not applied, because the application no longer implements the active version.
+    Retired,
     /// The version or the rules were set.
     VersionSet,
     /// Log time has advanced. The flag says whether it has reached a deadline of the application.
@@ -67,6 +74,7 @@ impl<S, R> Sessions<S, R> {
             rules: Rules::default(),
             id_offset: 0,
             bytes: 0,
+            response_hash: Some(ResponseHash::EMPTY),
             sealed: Sealed::default(),
             new_pages: Vec::new(),
         }
@@ -80,6 +88,7 @@ impl<S: Application> Replicated for Sessions<S, S::Response> {
 
     fn apply(&mut self, index: Index, operation: Operation) -> Self::Response {
         match operation {
+            Operation::Write { .. } | Operation::Advance { .. } if self.is_retired() => Outcome::Retired,
             Operation::Write { command, number: None } => {
                 self.run(index, &command).map_or(Outcome::Unreadable, Outcome::Written)
             }
@@ -133,11 +142,16 @@ impl<S: Application> Replicated for Sessions<S, S::Response> {
     }
 
     fn empty(&self) -> Self {
-        Self::new(self.application.empty())
+        let response_hash = self.response_hash.and(Some(ResponseHash::EMPTY));
+        Self { response_hash, ..Self::new(self.application.empty()) }
     }
 
     fn is_copying_snapshot(&self) -> bool {
         self.application.is_copying_snapshot()
+    }
+
+    fn is_retired(&self) -> bool {
+        self.version < self.application.constants().min_version
     }
 }
 
@@ -146,14 +160,19 @@ impl<S: Application> Sessions<S, S::Response> {
         if version > self.version {
             self.version = version;
             // Never pass the application a version that it does not know. In that case the replica halts
-            // right after this entry anyway.
-            self.application.set_version(version.min(self.application.constants().version));
+            // right after this entry anyway, or before it applies anything under a retired version.
+            if !self.is_retired() {
+                self.application.set_version(version.min(self.application.constants().version));
+            }
         }
     }
 
     /// `None` if the command cannot be decoded.
     fn run(&mut self, index: Index, command: &Encoded) -> Option<S::Response> {
         let response = self.application.apply(index, command)?;
+        if self.rules.level >= CHECKS_LEVEL {
+            self.response_hash = self.response_hash.map(|hash| hash.followed_by(response.outline()));
+        }
         self.take_pages();
         Some(response)
     }

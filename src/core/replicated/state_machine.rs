@@ -44,8 +44,8 @@ impl ActiveLevel {
 
 /// The state of a replicated service. [`Default`] is the state before the first command.
 ///
-/// Every method must be deterministic and must not panic: no clock, random number, I/O, or iteration over a hashed
-/// container. Otherwise replicas differ. The methods run inside a step, so each call must take much less than an
+/// Every method must be deterministic and must not panic: no clock, random number, I/O, or decision by the order of a hashed
+/// container. Otherwise replicas [diverge](super#divergence). The methods run inside a step, so each call must take much less than an
 /// election timeout.
 pub trait StateMachine: Default {
     /// A change of the state.
@@ -113,13 +113,19 @@ pub trait StateMachine: Default {
     /// ```
     const VERSION: u32 = 0;
 
+    /// The oldest version that this release still implements. Raise it when you delete the code for older ones.
+    ///
+    /// Within seconds after a version becomes active, each running node replaces the earlier entries by a snapshot. A node that
+    /// still has an entry or a snapshot of an older version than this one [halts](super::Halt::RetiredVersion) instead of applying
+    /// it. A backup of such a version is refused, and the writes to a new cluster wait for this version.
+    const MIN_VERSION: u32 = 0;
+
     /// The format of new commands, snapshots and retained responses. Stored values are read in the format that they have.
     ///
-    /// With any format but the default, writes wait for [level](super::Rules::level) 1. In a running cluster, first deploy a
-    /// release with the format's feature to all members, and change this constant in the next one.
-    ///
-    /// After a switch from postcard, old values remain postcard. So change no type until every node has replaced them by a snapshot.
-    const ENCODING: Encoding = Encoding::Postcard;
+    /// With a self-describing format, writes wait for [level](super::Rules::level) 1. In a running cluster, first deploy a
+    /// release with the format's feature to all members, and change this constant in the next one. Old values keep their format
+    /// until a snapshot replaces them, so raise [`VERSION`](Self::VERSION) in that release, and change the types in a later one.
+    const ENCODING: Encoding = Encoding::Checked;
 
     /// A name for backups. An application refuses to restore a backup with another name, unless that name is empty.
     const APPLICATION: &'static str = "";
@@ -173,9 +179,11 @@ pub trait StateMachine: Default {
         None
     }
 
-    /// Rolling upgrades: `apply` must behave as `version` from now on. The first version is 0.
+    /// Rolling upgrades: `apply` must behave as `version` from now on. The empty state has version 0.
     ///
     /// The leader raises the version through the log once all members support it, so all replicas switch at the same entry.
+    /// A new cluster does that before its first command, unless a founder stays silent for half of
+    /// [`request_timeout`](super::Config::request_timeout). [`MIN_VERSION`](Self::MIN_VERSION) makes the commands wait even then.
     /// This method is also called before the first part of a snapshot is restored.
     fn set_version(&mut self, version: u32) {
         let _ = version;
@@ -220,11 +228,13 @@ pub trait StateMachine: Default {
         let _ = (from, to);
     }
 
-    /// A hash of the state, to detect replicas that [diverge](super::Notice::Diverged). The default switches this check off.
+    /// A hash of the state, to detect replicas that [diverge](super#divergence). With the default, they compare their responses
+    /// instead. Implement it if a wrong state would not show in the responses, for example because they are all `()`.
     ///
     /// While there are writes, all replicas call it at the same entry, once in each
     /// [`clock_interval`](super::Config::clock_interval). For a large state, update the hash in `apply` and `restore`. Equal
-    /// states must have equal digests on all platforms, and in all releases with the same active version.
+    /// states must have equal digests on all platforms, and in all releases with the same active version, because a replica
+    /// whose digest differs from that of a majority stops answering.
     fn digest(&self) -> Option<u64> {
         None
     }

@@ -47,13 +47,14 @@ impl<S: Application> SessionTable<S, S::Response> {
             Outcome::Opened(_, Some(session)) => TableReply::Opened(session),
             Outcome::Opened(_, None) => TableReply::Failed(Cause::TooManySessions),
             Outcome::Unreadable => TableReply::Failed(Cause::NotEncodable),
+            Outcome::Retired => TableReply::Failed(Cause::Stopped),
             _ => TableReply::Done,
         }
     }
 
     /// The parts of a snapshot, up to the first that cannot be encoded.
     pub fn snapshot(&self) -> Vec<Vec<u8>> {
-        let encoding = self.0.application.constants().encoding;
+        let encoding = self.0.encoding();
         let mut parts = self.0.parts();
         core::iter::from_fn(|| parts.next_part(encoding)?.ok()).collect()
     }

@@ -183,6 +183,9 @@ impl Watch {
         if replica.is_outgrown() && health.condition != Condition::Removed {
             health.condition = Condition::DiskFull;
         }
+        if replica.is_overruled() && health.condition != Condition::Removed {
+            health.condition = Condition::Diverged;
+        }
         // A state on disk that has diverged is not copied (see `disk/saving.rs`), so the transfer would show
         // no progress and no reason.
         if replica.applier.external.is_some() && health.status.diverged.is_some() {

@@ -43,7 +43,12 @@ pub enum Cause {
     /// The payload does not read back as written.
     Unencodable,
     /// The receiver cannot decode the payload as its type.
-    Unreadable,
+    Unreadable {
+        /// The name of the caller's type for the payload. It is not sent, so the caller's driver fills it in.
+        #[cfg_attr(feature = "serde", serde(skip))]
+        #[cfg_attr(feature = "arbitrary", arbitrary(default))]
+        type_name: &'static str,
+    },
     /// The callee has no handler for the request.
     NoHandler,
     /// The handler panicked.
@@ -113,9 +118,11 @@ impl fmt::Display for CallError {
                 f,
                 "the {payload} does not read back as written: check its serde attributes, or use the self-describing encoding"
             ),
-            Cause::Unreadable => {
-                write!(f, "the {payload} is unreadable: use the same types and features on both nodes")
-            }
+            Cause::Unreadable { type_name } => write!(
+                f,
+                "the {payload}'s type `{type_name}` differs between the nodes: use the same one on both. Add variants at the \
+                 end, and keep old names with #[serde(rename)]"
+            ),
             Cause::NoHandler => f.write_str("the callee does not serve this method"),
             Cause::Panicked => f.write_str("the handler panicked"),
             Cause::Stopped => f.write_str("this node has stopped, or the callee is stopping"),

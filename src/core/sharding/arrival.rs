@@ -40,7 +40,8 @@ pub(super) fn convert<S: Keyed>(prototype: &S, changes: Changes, from: u32, to: 
     // An upgrade may create keys even in an empty state, such as defaults. Skip those keys unless they are
     // part of `changes`, because they would overwrite real values from other chunks.
     let seeded: BTreeSet<_> = upgraded(Vec::new())?.export(&all).map(|(key, _)| key).collect();
-    for (key, value) in upgraded(changes)?.encoded(&all) {
+    // The values need no checksum: they are imported in this step, or enter a log below `ARRIVAL_LEVEL`.
+    for (key, value) in upgraded(changes)?.encoded(&all, ARRIVAL_LEVEL) {
         if converted.contains_key(&key) || !seeded.contains(&key) {
             converted.insert(key, Some(value?));
         }
@@ -63,7 +64,7 @@ impl Member {
         while core::mem::take(&mut has_parked) {
             for key in state.expiring(elapsed).into_iter().flatten().filter(|key| range.contains(key)) {
                 let only = KeyRange::only(key.clone());
-                let value = state.encoded(&only).next().and_then(|(_, value)| value);
+                let value = state.encoded(&only, self.level).next().and_then(|(_, value)| value);
                 if let Some(value) = value {
                     state.drop_range(&only, 1);
                     has_parked |= self.parked.insert(key, value).is_none();

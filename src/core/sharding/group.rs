@@ -15,6 +15,7 @@ use super::{
     GroupAnswer, GroupCommand, GroupQuery, GroupResponse, Key, KeyRange, Keyed, Obstacle, Refusal, StepReply,
 };
 use crate::raft::Index;
+use crate::replicated::codec::encoding_at;
 use crate::replicated::{ActiveLevel, CommandNumber, PartOf, StateMachine};
 use crate::versions::ARRIVAL_LEVEL;
 use crate::wire::Encoding;
@@ -74,8 +75,8 @@ impl<S: Keyed> Group<S> {
         let response = self.state.apply(self.member.next_index(index), command);
         self.check_log_time();
         if let Some(number) = number {
-            let record =
-                Record { key: span.first, response: S::ENCODING.encode(&response).ok().map(Bytes::from) };
+            let encoded = encoding_at(S::ENCODING, self.member.level).encode(&response);
+            let record = Record { key: span.first, response: encoded.ok().map(Bytes::from) };
             self.member.sessions.record(number, record, &self.member.head.limits);
         }
         Ok(response)
@@ -99,6 +100,7 @@ impl<S: Keyed> StateMachine for Group<S> {
     type Snapshot = GroupSnapshot<<S::Snapshot as IntoIterator>::IntoIter>;
 
     const VERSION: u32 = S::VERSION;
+    const MIN_VERSION: u32 = S::MIN_VERSION;
     const ENCODING: Encoding = S::ENCODING;
     const APPLICATION: &'static str = S::APPLICATION;
 
@@ -223,9 +225,14 @@ impl<S: Keyed> StateMachine for Group<S> {
 }
 
 impl<S: Keyed> Values for S {
-    fn encoded<'a>(&'a self, range: &'a KeyRange) -> Box<dyn Iterator<Item = (Key, Option<Bytes>)> + 'a> {
+    fn encoded<'a>(
+        &'a self,
+        range: &'a KeyRange,
+        level: u32,
+    ) -> Box<dyn Iterator<Item = (Key, Option<Bytes>)> + 'a> {
+        let encoding = encoding_at(S::ENCODING, level);
         Box::new(
-            self.export(range).map(|(key, value)| (key, S::ENCODING.encode(&value).ok().map(Bytes::from))),
+            self.export(range).map(move |(key, value)| (key, encoding.encode(&value).ok().map(Bytes::from))),
         )
     }
 

@@ -102,6 +102,8 @@ impl StateMachine for ShardMap {
     type Snapshot = MapSnapshot;
 
     const APPLICATION: &'static str = "quorate-shard-map";
+    // Golden files pin these types, so they need no checksum.
+    const ENCODING: crate::wire::Encoding = crate::wire::Encoding::Postcard;
 
     fn apply(&mut self, _: Index, command: MapCommand) -> MapResponse {
         match command {

@@ -24,8 +24,12 @@ const MAX_REDIRECTS: usize = 16;
 
 /// A type-erased view of the application's state, in which values are encoded bytes.
 pub(super) trait Values {
-    /// The entries of `range`. A value is `None` if it cannot be encoded.
-    fn encoded<'a>(&'a self, range: &'a KeyRange) -> Box<dyn Iterator<Item = (Key, Option<Bytes>)> + 'a>;
+    /// The entries of `range`, in the encoding of a group at `level`. A value is `None` if it cannot be encoded.
+    fn encoded<'a>(
+        &'a self,
+        range: &'a KeyRange,
+        level: u32,
+    ) -> Box<dyn Iterator<Item = (Key, Option<Bytes>)> + 'a>;
     /// Sets and deletes keys. If a value cannot be decoded, changes nothing and returns false.
     fn replace(&mut self, values: Vec<(Key, Option<Bytes>)>) -> bool;
     fn discard(&mut self, range: &KeyRange, limit: usize) -> usize;

@@ -109,7 +109,8 @@ impl Source {
             watermarks: Vec::new(),
             records: Vec::new(),
         };
-        let mut writer = Writer { source: self, sessions, values, body, bytes: 0, items: 0 };
+        let mut writer =
+            Writer { source: self, sessions, values, level: member.level, body, bytes: 0, items: 0 };
         // While the scan runs, the journal gets a third of the chunk, and the scan at least twice as many
         // bytes as the journal. Otherwise writers that keep appending new keys could outrun the scan for
         // ever.
@@ -137,6 +138,7 @@ struct Writer<'a> {
     source: &'a Source,
     sessions: &'a Sessions,
     values: &'a dyn Values,
+    level: u32,
     body: Body,
     bytes: usize,
     items: usize,
@@ -174,7 +176,7 @@ impl Writer<'_> {
     }
 
     fn copy_key(&mut self, key: &Key) -> Result<(), Obstacle> {
-        let value = self.values.encoded(&KeyRange::only(key.clone())).next();
+        let value = self.values.encoded(&KeyRange::only(key.clone()), self.level).next();
         let value = value.map(|(_, value)| value.ok_or(Obstacle::Unreadable)).transpose()?;
         self.bytes += key.as_bytes().len() + value.as_ref().map_or(0, |value| value.0.len());
         // If the scan has not reached this key yet, it will copy the value later. So we leave the key out of
@@ -204,7 +206,7 @@ impl Writer<'_> {
     fn scan_keys(&mut self, start: Key, limit: usize) -> Result<Scan, Obstacle> {
         let rest = KeyRange { start, end: self.source.range.end.clone() };
         let mut previous = None;
-        for (key, value) in self.values.encoded(&rest) {
+        for (key, value) in self.values.encoded(&rest, self.level) {
             // The application must export keys in ascending order and within the range. We resume the scan
             // from the last key, so a key out of order could make us skip others.
             if !rest.contains(&key) || previous.replace(key.clone()).is_some_and(|previous| previous >= key) {

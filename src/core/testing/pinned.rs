@@ -10,28 +10,38 @@ use serde::de::DeserializeOwned;
 
 use crate::wire::Encoding;
 
-/// Asserts that `value` has the postcard bytes `hex`, and reads back as written.
+/// Asserts that `value` has the bytes `hex` in the [default encoding](Encoding::Checked), and reads back as written.
 ///
-/// Postcard stores no names or types, so a changed type may read old entries as other values. Pin one value of each variant
-/// of your commands, responses and snapshots, with a different number above 0 in each field. Begin with `""`: the failure
-/// prints the bytes. Hashed containers have fixed bytes only with one element.
+/// A node halts if its types can no longer read what it has stored, for example after a field was renamed or a variant was
+/// inserted. This finds such a change in a test. Pin one value of each variant of your commands, responses and snapshots, with
+/// a different number above 0 in each field. Begin with `""`: the failure prints the bytes. Hashed containers have fixed bytes
+/// only with one element.
 ///
 /// ```
 /// #[derive(Debug, serde::Serialize, serde::Deserialize)]
 /// enum Command { Clear, Add(u64) }
 ///
-/// quorate::testing::assert_pinned(&Command::Add(101), "010165");
+/// quorate::testing::assert_pinned(&Command::Add(101), "PINNED");
 /// ```
 ///
 /// # Panics
 /// If the bytes differ, or the value does not read back.
 #[track_caller]
 pub fn assert_pinned<T: Serialize + DeserializeOwned + Debug>(value: &T, hex: &str) {
-    let bytes = Encoding::Postcard.encode(value).unwrap_or_else(|error| panic!("{value:?}: {error}"));
-    let found: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let in_hex = |encoding: Encoding| -> String {
+        let bytes = encoding.encode(value).unwrap_or_else(|error| panic!("{value:?}: {error}"));
+        bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    };
+    let pinned = hex.replace(char::is_whitespace, "").to_ascii_lowercase();
+    let found = in_hex(Encoding::Checked);
     assert!(
-        found.eq_ignore_ascii_case(&hex.replace(char::is_whitespace, "")),
+        pinned != in_hex(Encoding::Postcard),
+        "{value:?} has the pinned bytes, but those lack the checksum that detects a renamed field or variant: pin \
+         {found:?} instead"
+    );
+    assert!(
+        found == pinned,
         "{value:?} has the bytes {found:?}, but {hex:?} are pinned. If those were ever stored, undo the change of \
-         the type, and add a variant at the end instead"
+         the type: add variants at the end, and keep old names with #[serde(rename)]"
     );
 }

@@ -6,27 +6,29 @@ use core::mem::discriminant;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{DecodeError, EncodeError, fingerprint};
+use super::{DecodeError, EncodeError, checked, fingerprint};
 
-/// The format of an application's values. The first byte of a value names its format, so one log can contain both.
+/// The format of an application's values. The first byte of a value names its format, so one log can contain several.
 ///
-/// | change of the type | `Postcard` | `SelfDescribing` |
-/// |---|---|---|
-/// | a variant at the end | works | works |
-/// | a variant elsewhere; reordered variants or named fields | **may read another value** | works |
-/// | a new field that is an `Option` or has a default | **may read another value** | works |
-/// | another type of integer | **may read another value** | works if the number fits, else an error |
-/// | a renamed field or variant | works | an error; retain the name with `#[serde(rename)]`, not `alias` |
-/// | a removed field, or another type | **may read another value** | an error, unless the stored value is retained |
+/// | change of the type | `Checked`, the default | `SelfDescribing` | `Postcard` |
+/// |---|---|---|---|
+/// | a variant at the end | works | works | works |
+/// | a variant elsewhere; reordered variants or named fields | an error | works | **may read another value** |
+/// | a new field that is an `Option` or has a default | an error | works | **may read another value** |
+/// | another type of integer | the same number, or an error | works if the number fits, else an error | **may read another value** |
+/// | a renamed field or variant | an error | an error | works |
+/// | a removed field, or another type | an error | an error, unless the stored value is retained | **may read another value** |
 ///
-/// Neither format can detect what `Serialize` does not show: a `#[serde(skip)]` field returns as its default, swapped
-/// fields of one type in a tuple stay swapped, and inside a value, the first of two `untagged` variants of one type wins.
+/// To rename a field or a variant, keep its stored name with `#[serde(rename)]`, not `alias`. `testing::assert_pinned` finds
+/// these errors in a test.
+///
+/// No format can detect what `Serialize` does not show: a `#[serde(skip)]` field returns as its default, swapped tuple elements
+/// of one shape stay swapped, and inside a value, the first of two `untagged` variants of one type wins. Two kinds of values are
+/// always plain postcard: those that a release before 0.2 wrote by default, and the keys of leaderless registers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Encoding {
-    /// Compact and fast, without names or types. It cannot read `serde_json::Value`, `flatten`, `tag` or `untagged`. Pin
-    /// your bytes in a test, with `testing::assert_pinned`.
-    #[default]
+    /// [`Checked`](Self::Checked) without its checksum. It saves eight bytes, but a changed type may misread old values.
     Postcard,
     /// CBOR (RFC 8949), with the names of fields and variants. Values nest at most 256 levels deep. Needs the feature `cbor`
     /// on every node that reads them.
@@ -41,6 +43,12 @@ pub enum Encoding {
     /// Everywhere else, and in [`encode`](Self::encode), it equals `SelfDescribing`: an older replica could not read the other form.
     #[cfg(feature = "cbor")]
     Adaptive,
+    /// Postcard, which is compact and fast, with a checksum of the names and positions of the value's fields and variants.
+    /// It cannot read `serde_json::Value`, `flatten`, `tag` or `untagged`.
+    ///
+    /// A service writes the checksum from level 3 on, because an older replica may be unable to read it.
+    #[default]
+    Checked,
 }
 
 impl Encoding {
@@ -49,11 +57,16 @@ impl Encoding {
     /// # Errors
     /// [`EncodeError::Unsupported`] or [`EncodeError::Unreadable`].
     pub fn encode<T: Serialize + DeserializeOwned>(self, value: &T) -> Result<Vec<u8>, EncodeError> {
+        if self == Self::Checked {
+            // Decoding compares the checksums of both values, so the round trip needs no other comparison.
+            let bytes = checked::encode(value)?;
+            return Self::decode::<T>(&bytes).map_or(Err(EncodeError::Unreadable), |_| Ok(bytes));
+        }
         let mut bytes = Vec::with_capacity(128);
         match self {
-            Self::Postcard => super::encode(value, usize::MAX, &mut bytes)?,
             #[cfg(feature = "cbor")]
             Self::SelfDescribing | Self::Adaptive => super::cbor::encode(value, &mut bytes)?,
+            Self::Postcard | Self::Checked => super::encode(value, usize::MAX, &mut bytes)?,
         }
         let read = Self::decode(&bytes);
         // `compare` cannot notice if an `untagged` enum reads back as a different variant, because its
@@ -71,15 +84,14 @@ impl Encoding {
     /// # Errors
     /// [`DecodeError`].
     pub fn decode<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-        #[cfg(feature = "cbor")]
-        if let Some(body) = bytes.strip_prefix(&[super::cbor::MARK]) {
-            return super::cbor::decode(body);
+        match bytes.split_first() {
+            Some((&checked::MARK, rest)) => checked::decode(rest),
+            #[cfg(feature = "cbor")]
+            Some((&super::cbor::MARK, rest)) => super::cbor::decode(rest),
+            #[cfg(feature = "cbor")]
+            Some((&super::adaptive::NAMED, rest)) => super::adaptive::decode(rest),
+            _ => super::decode_in_any_form(bytes).map(|(value, _)| value),
         }
-        #[cfg(feature = "cbor")]
-        if let Some(read) = super::adaptive::decode(bytes) {
-            return read;
-        }
-        super::decode_in_any_form(bytes).map(|(value, _)| value)
     }
 
     /// As [`decode`](Self::decode), for a message of another program: ignores the fields of a self-describing value that `T` lacks.

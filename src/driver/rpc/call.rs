@@ -1,6 +1,7 @@
 //! `Call`, the future of an outgoing call, and the table through which the event loop hands each call its
 //! result.
 
+use core::any::type_name;
 use core::fmt;
 use core::marker::PhantomData;
 use core::pin::Pin;
@@ -53,9 +54,15 @@ impl<A> Call<A> {
             let taken = node.handle().request(Request::Call { id, to, deadline, request });
             taken.map(|()| id).map_err(|_| Cause::Stopped)
         });
+        let request_type = type_name::<Q>();
         let outcome = Box::pin(async move {
             submitted.map_err(CallError::NotRun)?;
-            slot.until(Option::take).await
+            slot.until(Option::take).await.map_err(|error| match error {
+                CallError::NotRun(Cause::Unreadable { .. }) => {
+                    CallError::NotRun(Cause::Unreadable { type_name: request_type })
+                }
+                error => error,
+            })
         });
         Self { outcome, open: submitted.ok().map(|id| (Arc::clone(node), id)), answer: PhantomData }
     }
@@ -87,7 +94,8 @@ impl<A: Serialize + DeserializeOwned> Future for Call<A> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let outcome = ready!(self.outcome.as_mut().poll(cx));
         self.open = None;
-        Poll::Ready(Encoding::decode_message(&outcome?).map_err(|_| CallError::MayHaveRun(Cause::Unreadable)))
+        let unreadable = CallError::MayHaveRun(Cause::Unreadable { type_name: type_name::<A>() });
+        Poll::Ready(Encoding::decode_message(&outcome?).map_err(|_| unreadable))
     }
 }
 

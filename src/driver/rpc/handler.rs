@@ -89,8 +89,8 @@ impl Handler {
         F: Future<Output = A> + Send + 'static,
     {
         let begin = move |request: &[u8], incoming: Incoming| -> Result<Answering, CallError> {
-            let request =
-                Encoding::decode_message(request).map_err(|_| CallError::NotRun(Cause::Unreadable))?;
+            let unreadable = CallError::NotRun(Cause::Unreadable { type_name: core::any::type_name::<Q>() });
+            let request = Encoding::decode_message(request).map_err(|_| unreadable)?;
             let encoding = incoming.node.encoding;
             let answer = handler(request, incoming);
             Ok(Box::pin(async move {

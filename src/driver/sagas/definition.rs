@@ -434,7 +434,9 @@ impl Catalog {
     pub(super) fn encode<T: Value>(&self, value: &T) -> Result<Arc<[u8]>, Error> {
         let encoded = match (self.format(), self.encoding) {
             (Format::Unknown | Format::Postcard, _) => Encoding::Postcard.encode(value),
-            (_, Encoding::Adaptive) => crate::internal::wire::encode_adaptive(value, self.name_bytes),
+            (_, Encoding::Adaptive | Encoding::Checked) => {
+                crate::internal::wire::encode_adaptive(value, self.name_bytes)
+            }
             (_, encoding) => encoding.encode(value),
         };
         encoded.map(Arc::from).map_err(|cause| Error::Encode { found: type_name::<T>(), cause })

@@ -88,6 +88,7 @@ pub struct Setup {
     ///   checksum. After a change of its fields or variants it is unreadable, and pauses its saga.
     /// - Inside a type with serde's `tag`, `untagged` or `flatten`, store an `IpAddr` or a `Uuid` as a `String`. serde writes
     ///   their binary form there but reads their text form, so such a value is refused.
+    /// - `Encoding::Checked` equals `Adaptive`, which falls back to it.
     /// - `Encoding::Postcard` stores neither names nor a checksum, so a changed type may be read as other values.
     ///
     /// Names and checksums do not count against `config.max_saga_bytes`.
@@ -266,7 +267,8 @@ impl Setup {
         }
         config.validate()?;
         #[cfg(feature = "raft")]
-        let awaits_level = self.raft.is_some() && self.encoding == Encoding::Adaptive;
+        let awaits_level =
+            self.raft.is_some() && matches!(self.encoding, Encoding::Adaptive | Encoding::Checked);
         #[cfg(not(feature = "raft"))]
         let awaits_level = false;
         Ok(Catalog {

@@ -144,7 +144,8 @@ impl<D: DiskStateMachine> DiskService<D> {
     }
 
     fn prepare(command: &D::Command) -> PreparedCommand {
-        PreparedCommand::new(command, D::ENCODING, D::version_of(command), D::may_grow(command))
+        let version = D::version_of(command).max(D::MIN_VERSION);
+        PreparedCommand::new(command, D::ENCODING, version, D::may_grow(command))
     }
 
     /// Submits a read that only waits until the database is recent enough, and turns its reply into a

@@ -4,6 +4,7 @@
 //! machine, and its serde code.
 
 use core::any::Any;
+use core::fmt;
 use core::time::Duration;
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::{Arc, Mutex};
@@ -11,9 +12,11 @@ use std::sync::{Arc, Mutex};
 use super::Served;
 use crate::driver::runtime::monitor::{Monitor, block_on};
 use crate::driver::runtime::{Runtime, catch_unwind, lock, spawn_thread};
-use crate::internal::replicated::{Application, Constants, Hooks, PartSource, PreparedCommand, Retainable};
+use crate::internal::replicated::{
+    Application, Constants, Hooks, PartSource, PreparedCommand, ResponseHash, Retainable,
+};
 use crate::raft::Index;
-use crate::replicated::{ActiveLevel, Data, Encoded};
+use crate::replicated::{ActiveLevel, Data, Encoded, Halt};
 use crate::wire::{EncodeError, Encoding};
 
 /// A value of a type that only the caller knows.
@@ -103,6 +106,30 @@ impl Retainable for Response {
 
     fn encode(&self, encoding: Encoding) -> Option<Encoded> {
         self.0.encode(encoding)
+    }
+
+    fn outline(&self) -> ResponseHash {
+        self.0.outline()
+    }
+}
+
+/// A halt at a stored value that the application's type cannot read. Unlike the `Halt` alone, it names that
+/// type.
+#[derive(Debug)]
+pub(super) struct ChangedType {
+    pub(super) name: &'static str,
+    pub(super) halt: Halt,
+}
+
+impl fmt::Display for ChangedType {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "cannot read a stored `{}`: {}", self.name, self.halt)
+    }
+}
+
+impl core::error::Error for ChangedType {
+    fn source(&self) -> Option<&(dyn core::error::Error + 'static)> {
+        Some(&self.halt)
     }
 }
 

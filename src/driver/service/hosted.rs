@@ -17,8 +17,8 @@ use crate::internal::InnerContext;
 use crate::internal::raft::is_quiet_leader;
 use crate::internal::replicated::disk::{Job, OnDisk};
 use crate::internal::replicated::{
-    Hooks, PreparedCommand, SnapshotTurns, StopReport, Stopping, TIME_SLICE, Watch, halt, has_work,
-    hide_priority, set_allowance, set_share,
+    Constants, Hooks, PreparedCommand, SnapshotTurns, StopReport, Stopping, TIME_SLICE, Watch, halt,
+    has_work, hide_priority, set_allowance, set_share,
 };
 use crate::machine::{Capabilities, Context, Effect, EffectOf, Input, InputOf, Machine, Origin};
 use crate::raft::{Cell, Entry};
@@ -73,6 +73,8 @@ pub(super) enum HostedTimer {
 /// A notice to the router.
 pub(super) enum Report {
     Replica(Notice<Response, Answer>),
+    /// In place of `Notice::Halted`, with what we need to explain it.
+    Halted(Halt, Constants),
     Captured(RequestId, Box<Capture>),
     Stop(StopReport),
     Job(Job),
@@ -159,9 +161,13 @@ impl Hosted {
         let is_on_host = self.share.is_some();
         let is_hurried = self.is_shared_heartbeat(&input);
         let Self { replica, backups, watch, disk, .. } = self;
+        let constants = replica.state().constants();
         let cx = &mut InnerContext::new(cx, |effect, cx| match effect {
             Effect::Notify { notice: Notice::Answered { id, answer: Answer::Barrier }, .. } => {
                 backups.push(id);
+            }
+            Effect::Notify { notice: Notice::Halted(halt), release } => {
+                cx.emit(Effect::Notify { notice: Report::Halted(halt, constants), release });
             }
             Effect::Send { message: Message::Continue, .. } if is_on_host => {}
             effect => {

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use super::Session;
 use super::disk::workers::Workers;
-use super::erased::{Answer, Response};
+use super::erased::{Answer, ChangedType, Response};
 use super::feed::Feed;
 use super::hosted::{Hosted, HostedTimer, Report};
 use super::launch::Site;
@@ -22,7 +22,7 @@ use crate::driver::event_loop::stepper::Application;
 use crate::driver::runtime::monitor::Channel;
 use crate::driver::runtime::{Callers, Runtime, lock, report_defect};
 use crate::id::{GroupId, NodeId, RequestId};
-use crate::internal::replicated::{Asked, StopReport, Vitals};
+use crate::internal::replicated::{Asked, Constants, StopReport, Vitals};
 use crate::raft::{self, Index, Membership};
 use crate::replicated::{Cause, Error, Halt, Message, Notice, Operation, Timer};
 
@@ -210,7 +210,7 @@ impl Router {
 
     /// Converts `halt` into the error for `join`. If a failed database or a corrupt store has caused it, we
     /// return their error instead, because it has the details, such as the file name.
-    fn explain(&self, halt: Halt, node: &Shared<Hosted>) -> NodeError {
+    fn explain(&self, halt: Halt, constants: Constants, node: &Shared<Hosted>) -> NodeError {
         if let Some(failure) = self.state.workers.get().and_then(|workers| workers.failure()) {
             return NodeError::Halted(Arc::new(failure));
         }
@@ -220,7 +220,15 @@ impl Router {
             Halt::UnreadableSnapshot(_) => error_in(&raft::CHUNKS),
             _ => None,
         };
-        damage.map_or_else(|| NodeError::Halted(Arc::new(halt)), NodeError::Store)
+        let changed = |name| NodeError::Halted(Arc::new(ChangedType { name, halt }));
+        match (damage, halt) {
+            (Some(damage), _) => NodeError::Store(damage),
+            (None, Halt::UnreadableCommand(_)) => changed(constants.command_type),
+            (None, Halt::UnreadableSnapshot(_)) if self.state.workers.get().is_none() => {
+                changed(constants.part_type)
+            }
+            (None, _) => NodeError::Halted(Arc::new(halt)),
+        }
     }
 
     fn route(&mut self, notice: Notice<Response, Answer>, node: &Shared<Hosted>) {
@@ -236,7 +244,6 @@ impl Router {
             Notice::SnapshotFailed => self.report(Event::SnapshotFailed),
             Notice::Diverged { peer, index } => self.report(Event::Diverged { peer, index }),
             Notice::Outdated { peer, level } => self.report(Event::Outdated { peer, level }),
-            Notice::Halted(halt) => node.inbox.stop(Stop::Failed(self.explain(halt, node))),
             answer => {
                 let waiter = answer.request().and_then(|id| lock(&self.state.waiters).remove(id));
                 self.wakers.extend(waiter.and_then(|waiter| waiter.answer(answer, &self.state)));
@@ -249,6 +256,9 @@ impl Application<Hosted> for Router {
     fn on_notice(&mut self, report: Report, node: &Shared<Hosted>) {
         match report {
             Report::Replica(notice) => self.route(notice, node),
+            Report::Halted(halt, constants) => {
+                node.inbox.stop(Stop::Failed(self.explain(halt, constants, node)))
+            }
             Report::Captured(id, capture) => {
                 let waiter = lock(&self.state.waiters).remove(id);
                 self.wakers.extend(waiter.and_then(|waiter| waiter.promise.set(Ok(Value::Boxed(capture)))));

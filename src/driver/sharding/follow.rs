@@ -119,7 +119,10 @@ fn connected_peers(shared: &Shared) -> Vec<NodeId> {
 }
 
 fn halted_groups(shared: &Shared) -> Vec<GroupId> {
-    let stopped = shared.health().into_iter().filter(|(_, health)| health.condition == Condition::Stopped);
+    let stopped = shared
+        .health()
+        .into_iter()
+        .filter(|(_, health)| matches!(health.condition, Condition::Stopped | Condition::Diverged));
     let is_stopping = shared.view.read(|view| view.is_stopping);
     stopped.filter(|_| !is_stopping).map(|(group, _)| group).collect()
 }

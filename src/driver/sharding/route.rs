@@ -235,7 +235,9 @@ impl Routed {
         }
         let layout = shared.layout();
         let replica = shared.replica(group);
-        let has_halted = replica.as_ref().is_some_and(|it| it.health().condition == Condition::Stopped);
+        let has_halted = replica
+            .as_ref()
+            .is_some_and(|it| matches!(it.health().condition, Condition::Stopped | Condition::Diverged));
         self.attempts.check_here(&shared.contacts_of(&layout, group), &layout, group, has_halted)?;
         Ok(replica)
     }

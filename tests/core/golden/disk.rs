@@ -11,6 +11,7 @@ use quorate::replicated::{
     CommandNumber, Config, Encoded, Member, Message, Operation, Replica, Request, SessionId, Timer,
 };
 use quorate::time::Time;
+use quorate_core::internal::replicated::ResponseHash;
 use quorate_core::internal::replicated::disk::{
     CopyWriter, Echo, FilePart, Job, JobResult, OnDisk, Response, Stamp,
 };
@@ -129,7 +130,8 @@ impl Leader {
         match job {
             Job::Apply(batch) => {
                 self.stamp = Some(batch.stamp.encode());
-                let responses = vec![Response(Encoded::new(&300_u64)); batch.commands.len()];
+                let responses =
+                    vec![(Response(Encoded::new(&300_u64)), ResponseHash::of(&300)); batch.commands.len()];
                 JobResult::Applied { responses, digest: None }
             }
             Job::Sync => JobResult::Synced,

@@ -32,7 +32,7 @@ fn rpc_messages_and_records() {
         Cause::SessionLost,
         Cause::TooLarge { bytes: 2, limit: 1 },
         Cause::Unencodable,
-        Cause::Unreadable,
+        Cause::Unreadable { type_name: "" },
         Cause::NoHandler,
         Cause::Panicked,
         Cause::Stopped,

@@ -1,5 +1,6 @@
 //! Three replicas of a list, with a leader.
 
+use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -202,4 +203,14 @@ impl Bench {
         self.cluster.request(node, Request::Write { id: ID, command: item(), number });
         self.result(node)
     }
+}
+
+/// A state machine without queries that a [`Cluster`] can run.
+pub trait Plain:
+    StateMachine<Command: Clone + Debug, Response: Debug, Query = (), Answer: Clone + Debug>
+{
+}
+impl<S: StateMachine<Command: Clone + Debug, Response: Debug, Query = (), Answer: Clone + Debug>> Plain
+    for S
+{
 }

@@ -46,8 +46,13 @@ struct Fixture<const N: usize> {
 
 impl<const N: usize> Fixture<N> {
     fn new(states: [u64; N]) -> Self {
+        Self::at_level(u32::MAX, states)
+    }
+
+    fn at_level(level: u32, states: [u64; N]) -> Self {
         let mut nodes: [_; N] = std::array::from_fn(|at| NodeId(at as u64 + 1));
-        let config = Config::new(raft::Config::new(ClusterId(1), nodes));
+        let mut config = Config::new(raft::Config::new(ClusterId(1), nodes));
+        config.max_level = level;
         let mut cluster = Cluster::<Replica<Fragile>>::new(1);
         for me in nodes {
             cluster.add(me, Member { me, config: config.clone().into() });
@@ -189,7 +194,8 @@ fn a_restarted_replica_is_judged_again_without_a_write() {
 /// The leader retains the digest that the replay computes, so a dispute of that digest causes no new comparison.
 #[test]
 fn a_restarted_follower_asks_for_a_comparison() {
-    let mut fixture = Fixture::new([0, 1, 0]);
+    // Below level 3, a restart forgets the verdict.
+    let mut fixture = Fixture::at_level(2, [0, 1, 0]);
     let wrong = fixture.nodes[1];
     fixture.backups(&[]);
     fixture.write([0, 1, 0]);

@@ -35,12 +35,12 @@ fn the_offset_survives_restarts_and_snapshots() {
     for configure in [|_: &mut _| {}, compacting] {
         let mut bench = Bench::new(configure);
         let active = bench.cluster.machine(bench.leader).state().level;
-        assert!(active.level == 2 && active.id_offset > 0);
+        assert!(active.level == 3 && active.id_offset > 0);
         bench.cluster.network.partition([bench.other]);
         (1..=9).for_each(|expected| assert_eq!(bench.write(bench.leader, item()), Ok(expected)));
         bench.cluster.network.heal();
         for node in bench.cluster.ids() {
-            restart_at_level(&mut bench, node, 2);
+            restart_at_level(&mut bench, node, 3);
         }
         assert_eq!(active_levels(&bench), [active; 3]);
     }
@@ -106,12 +106,12 @@ fn a_learner_of_level_1_receives_nothing_of_level_2() {
         let changes = vec![MemberChange::Add { node, store, address: Vec::new().into() }];
         bench.cluster.request(leader, Request::ChangeMembers { id: ID, changes });
         bench.wait(3);
-        bench.cluster.expect_notice(leader, |notice| *notice == Notice::Outdated { peer: node, level: 2 });
+        bench.cluster.expect_notice(leader, |notice| *notice == Notice::Outdated { peer: node, level: 3 });
         let learner = bench.cluster.machine(node);
         assert!(learner.halt().is_none() && learner.state().items.is_empty());
 
         bench.cluster.node_mut(node).capabilities = upgraded;
-        restart_at_level(&mut bench, node, 2);
+        restart_at_level(&mut bench, node, 3);
         assert_eq!(bench.read(node), Ok(5));
     }
 }

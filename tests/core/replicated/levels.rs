@@ -58,7 +58,7 @@ fn an_outdated_learner_is_reported_and_not_promoted() {
         let (.., reply) = replies.find(|(.., it)| matches!(it, Message::SupportsVersion(_))).unwrap();
         let old = Replica::<List>::for_peer(reply.clone(), Capabilities::NONE).unwrap();
         bench.cluster.deliver_to(leader, node, old);
-        bench.cluster.expect_notice(leader, |notice| *notice == Notice::Outdated { peer: node, level: 2 });
+        bench.cluster.expect_notice(leader, |notice| *notice == Notice::Outdated { peer: node, level: 3 });
         assert!(!votes(&bench) && bench.cluster.machine(node).state().items.is_empty());
         bench.cluster.node_mut(node).capabilities = upgraded;
         bench.wait(5);

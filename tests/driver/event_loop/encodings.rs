@@ -122,9 +122,32 @@ fn a_stored_payload_opens_with_a_newer_type() {
     assert_eq!(*read, Second::Label { colour: None, text: String::new() });
 }
 
+/// The bytes of `First::Raise(101)`.
+const PINNED: &str = "PIN";
+
 #[test]
-#[should_panic = "has the bytes \"0102ca01\""]
+fn pinned_bytes_accept_the_same_type() {
+    assert_pinned(&First::Raise(101), PINNED);
+}
+
+#[test]
+#[should_panic = "02ca01\", but"]
 fn pinned_bytes_detect_a_changed_type() {
+    assert_pinned(&Second::Raise(101), PINNED);
+}
+
+#[test]
+#[should_panic = "keep old names with #[serde(rename)]"]
+fn pinned_bytes_detect_a_renamed_variant() {
+    #[derive(Debug, Serialize, Deserialize)]
+    enum Renamed {
+        Increase(u64),
+    }
+    assert_pinned(&Renamed::Increase(101), PINNED);
+}
+
+#[test]
+#[should_panic = "lack the checksum"]
+fn pinned_bytes_without_a_checksum_ask_for_a_new_pin() {
     assert_pinned(&First::Raise(101), "01 00 65");
-    assert_pinned(&Second::Raise(101), "01 00 65");
 }

@@ -147,8 +147,14 @@ fn each_failure_says_whether_the_call_may_have_run() {
             error!(Method::<_, ()>::new("double"), serde_json::json!([1])),
             NotRun(Cause::Unencodable)
         );
-        assert_eq!(error!(Method::<_, u64>::new("double"), (1, 2)), NotRun(Cause::Unreadable));
-        assert_eq!(error!(Method::<u64, bool>::new("double"), 5), MayHaveRun(Cause::Unreadable));
+        assert_eq!(
+            error!(Method::<_, u64>::new("double"), (1, 2)),
+            NotRun(Cause::Unreadable { type_name: "(i32, i32)" })
+        );
+        assert_eq!(
+            error!(Method::<u64, bool>::new("double"), 5),
+            MayHaveRun(Cause::Unreadable { type_name: "bool" })
+        );
         assert_eq!(error!(Method::<u64, u64>::new("doubl"), 5), NotRun(Cause::NoHandler));
         assert_eq!(client.call(SERVER, DOUBLE, &1, PATIENCE).wait(), Ok(2));
     });

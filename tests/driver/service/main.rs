@@ -5,6 +5,7 @@
     reason = "a driver under test runs on real time and threads"
 )]
 
+mod changed_types;
 mod counter;
 mod disk_check;
 #[path = "../../support/loopback.rs"]

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use quorate::id::NodeId;
 use quorate::raft::LOG;
-use quorate::replicated::Message;
 use quorate::replicated::backup::{BackupFault, BackupWriter};
+use quorate::replicated::{Cause, Error, Message};
 
 use super::group::{Group, INTERVAL, LEADER};
 use super::{Command, Notice, Request};
@@ -13,11 +13,12 @@ use crate::generated::dice::Dice;
 use crate::generated::generator::{Generator, Run};
 
 const OVERRULED: &str = "a majority overrules the digest of the leader";
+const BY_RESPONSES: &str = "a majority overrules a replica by its responses";
 const UNDECIDED: &str = "no digest has a majority";
 
 pub(super) const DISPUTES: Generator = Generator {
     claim: "a majority of the digests decides which replicas have diverged",
-    must_reach: &[OVERRULED, UNDECIDED],
+    must_reach: &[OVERRULED, BY_RESPONSES, UNDECIDED],
     run,
 };
 
@@ -58,6 +59,8 @@ fn run(run: &mut Run) {
     let mut dice = run.dice();
     let count = dice.pick(&[3, 3, 3, 4, 5]);
     let mut group = Group::new(&mut dice, count, &|_| {});
+    let lacks_digest = dice.one_in(2);
+    (1..=count).for_each(|node| group.replica(NodeId(node)).state().lacks_digest.set(lacks_digest));
     group.write(LEADER, Command::default());
     group.run_for(INTERVAL * 2);
     assert!(!group.cluster.delivered.iter().any(|(.., it)| is_dispute(it)), "equal replicas dispute nothing");
@@ -85,7 +88,12 @@ fn run(run: &mut Run) {
     if let Some(winner) = states.winner()
         && let Some(wrong) = states.0.iter().position(|(_, state)| *state != winner)
     {
-        restart(&mut group, &mut states, wrong, winner, &mut dice);
+        if lacks_digest {
+            // The replay after a restart would have no bias, and so always rebuild the right responses.
+            run.reach(BY_RESPONSES);
+        } else {
+            restart(&mut group, &mut states, wrong, winner, &mut dice);
+        }
     }
 }
 
@@ -111,6 +119,7 @@ fn check_consequences(group: &mut Group, states: &States) {
         let refusal = BackupWriter::new(group.replica(node), Duration::ZERO).err();
         assert_eq!(refusal, diverged.map(BackupFault::Diverged), "the backup of {node}");
     }
+    check_answers(group, states);
     let (node, state) = states.0[1];
     if states.has_diverged(state) {
         group.cluster.request(node, Request::Damaged { log: LOG, index: 1 });
@@ -118,7 +127,21 @@ fn check_consequences(group: &mut Group, states: &States) {
     }
 }
 
-/// A restart forgets the verdict, so the others judge the replica again.
+/// Exactly the replicas that differ from the majority's state reject requests.
+fn check_answers(group: &mut Group, states: &States) {
+    let rejected = Err(Error::NotApplied(Cause::Diverged));
+    for (node, state) in states.0.iter().copied() {
+        let id = group.ask(node, |id| Request::Read { id, query: () });
+        if states.winner().is_some_and(|winner| winner != state) {
+            assert_eq!(group.result(node, id), rejected, "a read at {node}");
+            assert_eq!(group.try_write(node, Command::default()), rejected, "a write at {node}");
+        } else {
+            assert_eq!(group.result(node, id), Ok(()), "a read at {node}");
+        }
+    }
+}
+
+/// After a restart, a replica rejects requests until the others have judged it again.
 fn restart(group: &mut Group, states: &mut States, wrong: usize, winner: u64, dice: &mut Dice) {
     let (node, state) = &mut states.0[wrong];
     if dice.one_in(2) {
@@ -134,9 +157,11 @@ fn restart(group: &mut Group, states: &mut States, wrong: usize, winner: u64, di
     group.lose(|_, message| is_dispute(message));
     group.cluster.restart(*node);
     group.await_catching_up(*node, INTERVAL * 2);
+    assert_eq!(group.try_write(*node, Command::default()), Err(Error::NotApplied(Cause::Diverged)));
     group.replica(*node).state().bias.set(*state);
     group.heal();
     await_verdict(group, states);
+    check_answers(group, states);
     if states.0.iter().all(|(_, state)| *state == winner) {
         group.cluster.delivered.clear();
         group.run_for(INTERVAL * 2);

@@ -49,6 +49,15 @@ pub(super) enum Event {
 impl Group {
     /// `count` voters at rest, of which [`LEADER`] leads.
     pub(super) fn new(dice: &mut Dice, count: u64, configure: &dyn Fn(&mut Config)) -> Self {
+        let mut group = Self::unelected(dice, count, &|_, config| configure(config));
+        group.cluster.fire(LEADER, Timer::Raft(raft::Timer::Election));
+        group.run_for(INTERVAL);
+        assert_eq!(group.leader(), Some(LEADER), "the first candidate leads");
+        group
+    }
+
+    /// `count` new voters, before their first election.
+    pub(super) fn unelected(dice: &mut Dice, count: u64, configure: &dyn Fn(NodeId, &mut Config)) -> Self {
         let mut config = Config::new(raft::Config::new(ClusterId(1), (1..=count).map(NodeId)));
         config.raft.election_timeout = Delay::between(ms(200), ELECTION);
         config.raft.heartbeat_interval = HEARTBEAT;
@@ -59,15 +68,15 @@ impl Group {
         config.retry_interval = HEARTBEAT;
         config.request_timeout = ms(3000);
         config.max_version = 0;
-        configure(&mut config);
 
         let cluster = Cluster::new(to_u32(dice.below(1 << 32)));
         let mut group = Self { cluster, losses: Box::new(|_, _| false), last_id: 0, steps: 0 };
-        (1..=count).for_each(|node| group.start(NodeId(node), config.clone()));
+        for node in (1..=count).map(NodeId) {
+            let mut own = config.clone();
+            configure(node, &mut own);
+            group.start(node, own);
+        }
         group.run_for(Duration::ZERO);
-        group.cluster.fire(LEADER, Timer::Raft(raft::Timer::Election));
-        group.run_for(INTERVAL);
-        assert_eq!(group.leader(), Some(LEADER), "the first candidate leads");
         group
     }
 

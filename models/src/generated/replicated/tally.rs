@@ -100,6 +100,8 @@ pub(super) struct Tally {
     pub(super) copying: Rc<Cell<Copying>>,
     /// Unless it is 0, the digest and the pages differ from those of other replicas.
     pub(super) bias: Cell<u64>,
+    /// If this is set, the state has no digest, and the bias changes the responses instead.
+    pub(super) lacks_digest: Cell<bool>,
     page: Option<String>,
 }
 
@@ -128,7 +130,8 @@ impl StateMachine for Tally {
         self.page = command
             .seals
             .then(|| if self.bias.get() == 0 { response.clone() } else { format!("{response}!") });
-        response
+        let bias = Some(self.bias.get()).filter(|bias| *bias > 0 && self.lacks_digest.get());
+        bias.map_or(response, |bias| format!("wrong by {bias}"))
     }
 
     fn query(&self, (): ()) -> Summary {
@@ -189,7 +192,7 @@ impl StateMachine for Tally {
     }
 
     fn digest(&self) -> Option<u64> {
-        Some(self.summary.hash ^ self.bias.get())
+        (!self.lacks_digest.get()).then(|| self.summary.hash ^ self.bias.get())
     }
 
     fn is_copying_snapshot(&self) -> bool {

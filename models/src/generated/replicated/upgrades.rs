@@ -20,20 +20,44 @@ pub(super) const UPGRADES: Generator =
 
 fn run(run: &mut Run) {
     let mut dice = run.dice();
-    if dice.one_in(3) {
-        outdated_learner(&mut dice);
-    } else {
-        rolling_upgrade(&mut dice);
+    match dice.below(4) {
+        0 => outdated_learner(&mut dice),
+        1 => founding(&mut dice),
+        _ => rolling_upgrade(&mut dice),
     }
     (0..4).for_each(|_| check_messages(&mut dice));
     run.count_events(5);
 }
 
+/// The first command of a new cluster runs under the highest version that all founders support.
+fn founding(dice: &mut Dice) {
+    let supported = NODES.map(|_| (u32::from(!dice.one_in(5)), dice.pick(&[0, 1, 2, 3, 3, 3])));
+    let mut group = Group::unelected(dice, 3, &|node, config| {
+        let slot = NODES.iter().position(|it| *it == node).expect("a founder");
+        (config.max_version, config.max_level) = supported[slot];
+    });
+    let node = dice.pick(&NODES);
+    group.write(node, Command::default());
+    let expected = supported.iter().map(|(version, _)| *version).min();
+    assert_eq!(Some(group.replica(node).state().version), expected, "the first version for {supported:?}");
+    let is_activation = |entry: &Entry| matches!(entry.command(), Some(Operation::SetVersion(_)));
+    let mut later = group.cluster.disk(node).log(LOG).skip_while(|(_, entry)| !is_write(entry));
+    assert!(!later.any(|(_, entry)| is_activation(entry)), "no version begins after the first command");
+}
+
+fn is_write(entry: &Entry) -> bool {
+    matches!(entry.command(), Some(Operation::Write { .. }))
+}
+
 fn rolling_upgrade(dice: &mut Dice) {
-    let first_level = dice.roll(0..=2);
+    let first_level = dice.roll(0..=3);
     let mut group = Group::new(dice, 3, &|config| {
         config.max_level = first_level;
         config.request_timeout = ms(500);
+    });
+    let old_write = dice.one_in(2).then(|| {
+        group.write(LEADER, Command::default());
+        group.replica(LEADER).applied()
     });
     let mut supported = NODES.map(|_| (0, first_level));
     let mut order = [0, 1, 2];
@@ -42,7 +66,7 @@ fn rolling_upgrade(dice: &mut Dice) {
     let mut active = (0, first_level);
     for slot in order {
         let version = u32::from(!dice.one_in(8));
-        let level = dice.pick(&[first_level.max(1), 2, 2]);
+        let level = dice.pick(&[1, 2, 3, 3]).max(first_level);
         supported[slot] = (version, level);
         group.restart_with(NODES[slot], &|config| {
             config.max_version = version;
@@ -50,13 +74,18 @@ fn rolling_upgrade(dice: &mut Dice) {
         });
         group.await_catching_up(NODES[slot], ELECTION * 10);
         group.run_for(INTERVAL * 3);
-        active = supported.into_iter().fold((1, 2), |least, one| (least.0.min(one.0), least.1.min(one.1)));
+        active = supported.into_iter().fold((1, 3), |least, one| (least.0.min(one.0), least.1.min(one.1)));
         for node in NODES {
             let status = group.replica(node).status();
             assert_eq!((status.version, status.level), active, "the version and the level for {supported:?}");
         }
         let expected = if active.0 == 1 { Ok(()) } else { Err(Error::NotApplied(Cause::NeedsVersion(1))) };
         assert_eq!(group.try_write(dice.pick(&NODES), new_command()), expected);
+    }
+    if let Some(old_write) = old_write.filter(|_| active.0 == 1 || (first_level < 3 && active.1 == 3)) {
+        group.require("each log loses the command from before the upgrade", INTERVAL * 4, &|group| {
+            NODES.into_iter().all(|node| group.raft(node).log_start().index >= old_write)
+        });
     }
     downgrade(&mut group, active, dice);
 }
@@ -110,12 +139,20 @@ fn outdated_learner(dice: &mut Dice) {
         // The first release answers the question for its level with its version.
         group.cluster.deliver_to(LEADER, node, Message::Supports(0));
     }
-    assert_eq!(group.count_notices(LEADER, &Notice::Outdated { peer: node, level: 2 }), 1);
+    assert_eq!(group.count_notices(LEADER, &Notice::Outdated { peer: node, level: 3 }), 1);
     assert_eq!((group.replica(node).halt(), group.replica(node).status().level), (None, 0));
     assert!(matches!(group.status_of(node, LEADER), Some(Status::Promoting { .. })), "the learner waits");
 
     group.cluster.node_mut(node).capabilities = CAPABILITIES;
     group.restart_with(node, &|config| config.max_level = 2);
+    group.run_for(INTERVAL * 4);
+    assert_eq!(group.replica(node).halt(), Some(Halt::UnsupportedLevel(3)));
+    assert!(
+        matches!(group.status_of(node, LEADER), Some(Status::Promoting { .. })),
+        "the learner still waits"
+    );
+
+    group.restart_with(node, &|config| config.max_level = 3);
     group.require("an upgraded learner votes", ms(2000), &|group| {
         group.status_of(node, node) == Some(Status::Voter)
     });
@@ -173,6 +210,7 @@ fn messages() -> Vec<(Message, Capabilities, Option<Message>)> {
         (Operation::CompareDigest { node: LEADER, index, digest }, LEVEL_1),
         (Operation::SetRules(rules(1)), LEVEL_1),
         (Operation::SetRules(rules(2)), both_levels),
+        (Operation::SetRules(rules(3)), both_levels),
         (Operation::Upgrade { rules: rules(2), id_offset: 1 }, both_levels),
     ];
     for (operation, needed) in operations {

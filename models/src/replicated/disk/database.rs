@@ -7,6 +7,7 @@ use quorate::replicated::Encoded;
 use quorate::wire;
 use serde::{Deserialize, Serialize};
 
+use super::internal::replicated::ResponseHash;
 use super::internal::replicated::disk::{EncodedBatch, FilePart, Job, JobResult, Response, Stamp};
 
 const DIRECTORY: &str = "db";
@@ -127,7 +128,7 @@ impl Database {
         let mut responses = Vec::new();
         for (index, command) in &batch.commands {
             rows.push(Row { index: *index, value: value_of(&command.decode()?)? });
-            responses.push(Response(Encoded::new(&rows.len())));
+            responses.push((Response(Encoded::new(&rows.len())), ResponseHash::of(&rows.len())));
         }
         let digest = batch.wants_digest.then_some(rows.len() as u64 + self.digest_offset);
         self.current.stamp = Some(batch.stamp.encode());

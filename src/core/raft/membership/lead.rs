@@ -79,8 +79,9 @@ impl<C: Payload> Raft<C> {
         self.check_change_allowed()?;
         let is_forced = changes.contains(&MemberChange::Force);
         let is_live = |peer: &Progress| is_forced || self.stores_entries(peer, now);
-        let caught_up =
-            self.slots_where(self.membership(), |peer| is_live(peer) && peer.keeps_up(self.commit));
+        let caught_up = self.slots_where(self.membership(), |peer| {
+            is_live(peer) && peer.keeps_up(self.commit) && !peer.contact.is_held
+        });
         let members =
             self.members_with_stores().changed(changes, caught_up).map_err(Refusal::MemberChange)?;
         self.check_length(&members).map_err(Refusal::MemberChange)?;
@@ -250,6 +251,7 @@ impl<C: Payload> Raft<C> {
             has_reached(peer)
                 && (is_quick || peer.keeps_up(self.commit))
                 && peer.contact.silence(now) <= timeout
+                && !peer.contact.is_held
         });
         let Some(members) = goal.and_then(|_| members.promoted(caught_up)) else { return false };
         self.append_members(members, cx);

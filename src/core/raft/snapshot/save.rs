@@ -118,6 +118,7 @@ impl<C: Payload> Raft<C> {
     fn complete_saved_snapshot(&mut self, last: Position, cx: &mut impl Context<Self>) {
         let Some(Incoming { chunks, hash, .. }) = self.snapshots.incoming else { return };
         let kept = Index(last.index.0.saturating_sub(self.trailing_entries(last.index)));
+        let kept = kept.max(self.layer.retired.min(last.index));
         // If an entry is corrupt, keep no trailing entries at all. Corruption often spans several entries,
         // and only the first one is reported.
         let kept = if self.damaged_entry().is_some() { last.index } else { kept };

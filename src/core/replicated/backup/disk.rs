@@ -298,7 +298,14 @@ impl<'a, D: Database> Rebuild<'a, D> {
         let start = Position { term: Term(last.term.0.saturating_add(1)), index };
         let cluster = config.raft.cluster;
         let stamp = Stamp { cluster, identity: Some(self.cluster.store_id.0), last: start, version };
-        self.database.apply(EncodedBatch { commands: Vec::new(), version, stamp, wants_digest: false })?;
+        // The marker has no level (see `without_sessions`), so the new cluster begins at level 0.
+        self.database.apply(EncodedBatch {
+            commands: Vec::new(),
+            version,
+            level: 0,
+            stamp,
+            wants_digest: false,
+        })?;
         self.database.sync()?;
 
         let mut founding = self.founding(start);

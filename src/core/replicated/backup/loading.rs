@@ -104,7 +104,8 @@ impl<S: StateMachine> Loaded<S> {
         let mut bytes = Vec::new();
         let has_pages = false;
         let mut chain = Chain::begin(&header, has_pages, &mut bytes)?;
-        let mut encoder = Encoder::new(self.state.state.parts_without_sessions(), S::ENCODING);
+        let mut encoder =
+            Encoder::new(self.state.state.parts_without_sessions(), self.state.state.encoding());
         loop {
             let (chunk, is_last) = encoder.next_chunk(BLOCK_BYTES).ok_or(BackupFault::NotEncodable)?;
             chain.write_block(&chunk, &mut bytes);

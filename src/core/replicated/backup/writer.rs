@@ -76,7 +76,7 @@ impl<S: Application> BackupWriter<S> {
         };
         let mut output = Vec::new();
         let chain = Chain::begin(&header, state.sealed.pages > 0, &mut output)?;
-        let phase = Phase::State(Encoder::new(state.parts_without_sessions(), constants.encoding));
+        let phase = Phase::State(Encoder::new(state.parts_without_sessions(), state.encoding()));
         Ok(Self { header, chain, output, sealed: state.sealed, copied: Sealed::default(), phase })
     }
 

@@ -75,8 +75,9 @@ impl Attempts {
     /// Whether a later attempt may succeed after `error`. It need not be safe.
     #[must_use]
     pub const fn may_pass(&self, error: Error) -> bool {
-        let has_stopped = matches!(error, Error::NotApplied(Cause::Stopped) | Error::Unknown(Cause::Stopped));
-        error.is_transient() && (self.is_at_any_node || !has_stopped)
+        let (Error::NotApplied(cause) | Error::Unknown(cause)) = error;
+        let needs_other_node = matches!(cause, Cause::Stopped | Cause::Diverged);
+        error.is_transient() && (self.is_at_any_node || !needs_other_node)
     }
 
     const fn may_have_run(self, error: Error) -> bool {

@@ -59,7 +59,7 @@ impl Admission {
         let is_unconfirmed = self.needs_fence() || is_halted;
         let (held, id, task) = match request {
             Request::ReadLocal { id, query } if !self.has_snapshot || is_halted => {
-                (&mut self.local, id, Task::Read(query))
+                (&mut self.local, id, Task::ReadLocal(query))
             }
             Request::Read { id, query } if is_unconfirmed => (&mut self.linearizable, id, Task::Read(query)),
             Request::ReadCaughtUp { id, query } if is_unconfirmed => {

@@ -5,7 +5,9 @@ use super::{Job, OnDisk, Response};
 use crate::machine::{Context, Release};
 use crate::raft::{self, Position};
 use crate::replicated::application::Application;
+use crate::replicated::digest::ResponseHash;
 use crate::replicated::{Halt, Replica};
+use crate::versions::CHECKS_LEVEL;
 
 /// Raft delivers no further entries while more than this waits for a batch. They stay in its log.
 const QUEUE_BYTES: u64 = 4 * BATCH_BYTES;
@@ -42,7 +44,7 @@ impl<S: Application> OnDisk<S> {
     pub(super) fn on_applied(
         &mut self,
         replica: &mut Replica<S>,
-        responses: &[Response],
+        responses: &[(Response, ResponseHash)],
         digest: Option<u64>,
     ) -> Result<(), Halt> {
         let plan = self.end_work()?.ok_or(self.failure())?;
@@ -54,10 +56,17 @@ impl<S: Application> OnDisk<S> {
         &mut self,
         replica: &mut Replica<S>,
         plan: Plan,
-        responses: &[Response],
+        responses: &[(Response, ResponseHash)],
         digest: Option<u64>,
     ) -> Result<(), Halt> {
         let Plan { stamp, bytes, wants_digest, .. } = plan;
+        let hash = plan.hash_responses(responses, &mut self.recent_responses);
+        // Our recent responses may be right although our data are wrong. If they agreed with those of another
+        // wrong replica, we could overrule a healthy one, so we make them differ from everyone's.
+        let own = replica.is_overruled().then(|| ResponseHash::of(&replica.raft().id()));
+        let hash = hash.map(|hash| own.map_or(hash, |own| hash.followed_by(own)));
+        let digest =
+            digest.or(hash.filter(|_| self.planner.level() >= CHECKS_LEVEL).map(ResponseHash::digest));
         let entries = plan.with_responses(responses).ok_or(self.failure())?;
         self.stamp = stamp.or(self.stamp);
         self.log_bytes = self.log_bytes.saturating_add(bytes);

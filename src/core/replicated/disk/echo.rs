@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::machine::Never;
 use crate::raft::Index;
 use crate::replicated::{Cause, Data, Encoded, Error, StateMachine};
+use crate::wire::Encoding;
 
 /// The encoded response of the database to a command. `None` if we never saw the response, because the
 /// command was applied before a restart, or by the node whose copy of the database we installed.
@@ -46,6 +47,8 @@ impl StateMachine for Echo {
     type Snapshot = [Never; 0];
 
     const VERSION: u32 = u32::MAX;
+    // A `Response` contains bytes that the driver has already encoded as the application asks.
+    const ENCODING: Encoding = Encoding::Postcard;
 
     fn apply(&mut self, _: Index, response: Response) -> Response {
         response

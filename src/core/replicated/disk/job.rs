@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{Response, Stamp};
 use crate::raft::Index;
 use crate::replicated::Encoded;
+use crate::replicated::digest::ResponseHash;
 
 /// Work for the database. Each job except `ReportNoRoom` has exactly one [`JobResult`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -43,9 +44,9 @@ impl Job {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[allow(clippy::exhaustive_enums, reason = "no part of the interface")]
 pub enum JobResult {
-    /// One response for each command, and the digest if the batch has asked for it.
+    /// One response with its hash for each command, and the digest if the batch has asked for it.
     Applied {
-        responses: Vec<Response>,
+        responses: Vec<(Response, ResponseHash)>,
         digest: Option<u64>,
     },
     Synced,
@@ -68,8 +69,9 @@ pub enum JobResult {
 #[allow(clippy::exhaustive_structs, reason = "no part of the interface")]
 pub struct EncodedBatch {
     pub commands: Vec<(Index, Encoded)>,
-    /// The active version for all of these commands.
+    /// The active version and level for all of these commands.
     pub version: u32,
+    pub level: u32,
     pub stamp: Stamp,
     /// Whether the digest of the state after this batch is needed.
     pub wants_digest: bool,

@@ -160,6 +160,7 @@ impl<S: Application> OnDisk<S> {
             return Err(Halt::UnsupportedLevel(self.planner.level()));
         }
         self.log_bytes = 0;
+        self.recent_responses = None;
         let is_copy = matches!(contents.content, Some(Content::Copy(_)));
         replica.applier.on_snapshot_replaced(is_copy.then_some(snapshot.last.index));
         replica.applier.adopt(contents.sessions, snapshot.last, cx);

@@ -14,6 +14,7 @@ use crate::machine::Never;
 use crate::raft::{Entries, Entry, EntryPayload, Index, Position};
 use crate::replicated::applier::Replicated;
 use crate::replicated::backlog::Backlog;
+use crate::replicated::digest::ResponseHash;
 use crate::replicated::session::Session;
 use crate::replicated::sessions::{Outcome, Sessions};
 use crate::replicated::{Halt, Operation, StateMachine};
@@ -77,6 +78,8 @@ pub(in crate::replicated) struct Plan {
     entries: Vec<Entry<Operation>>,
     /// The positions in `entries` of the commands that go to the database.
     runs: Vec<usize>,
+    /// How many of the first entries the database has applied already.
+    old: usize,
     /// The size of the entries in the log.
     pub(super) bytes: u64,
     /// The stamp after the batch. `None` if the database has all of these entries already.
@@ -99,6 +102,7 @@ impl Planner {
             open: sessions.open.iter().map(|(id, session)| (*id, without_responses(session))).collect(),
             rules: sessions.rules,
             id_offset: sessions.id_offset,
+            response_hash: None,
             ..Sessions::new(Witness::default())
         };
         Self { sessions, last }
@@ -120,6 +124,7 @@ impl Planner {
         target: Target,
     ) -> Result<(Plan, Option<EncodedBatch>), Halt> {
         let version = self.version();
+        let level = self.level();
         let missing = Response::default().to_command();
         let mut plan = Plan::default();
         let mut commands = Vec::new();
@@ -134,6 +139,7 @@ impl Planner {
                 return Err(Halt::StateAhead(index));
             }
             let is_new = index > target.stamped.index;
+            plan.old += usize::from(!is_new);
 
             // Pass every entry through the sessions, even if the database has it already. After a restart,
             // the sessions are only as recent as the snapshot.
@@ -164,18 +170,46 @@ impl Planner {
         let stamp = Stamp { cluster, identity, last: self.last, version: self.version() };
         plan.stamp = (self.last.index > stamped.index).then_some(stamp);
         let wants_digest = plan.wants_digest;
-        let batch = plan.stamp.map(|stamp| EncodedBatch { commands, version, stamp, wants_digest });
+        let batch = plan.stamp.map(|stamp| EncodedBatch { commands, version, level, stamp, wants_digest });
         Ok((plan, batch))
     }
 }
 
 impl Plan {
+    /// Adds the `responses` to `recent`, the hash of those since the last `TakeDigest`. If the plan contains
+    /// that operation, returns the hash up to its last occurrence.
+    ///
+    /// A hash of all responses would not survive a restart, because the database does not repeat the commands
+    /// that it has applied. `recent` is `None` if we have missed a response in that way.
+    pub(super) fn hash_responses(
+        &self,
+        responses: &[(Response, ResponseHash)],
+        recent: &mut Option<ResponseHash>,
+    ) -> Option<ResponseHash> {
+        let mut runs = self.runs.iter().zip(responses).peekable();
+        let mut finished = None;
+        if self.old > 0 {
+            *recent = None;
+        }
+        for (offset, entry) in self.entries.iter().enumerate().skip(self.old) {
+            if let Some((_, (_, next))) = runs.next_if(|(run, _)| **run == offset) {
+                *recent = recent.map(|hash| hash.followed_by(*next));
+            } else if entry.command() == Some(&Operation::TakeDigest) {
+                finished = recent.replace(ResponseHash::EMPTY);
+            }
+        }
+        finished
+    }
+
     /// The entries for the replica. `None` unless there is one response for each command of the batch.
-    pub(super) fn with_responses(mut self, responses: &[Response]) -> Option<Entries<Operation>> {
+    pub(super) fn with_responses(
+        mut self,
+        responses: &[(Response, ResponseHash)],
+    ) -> Option<Entries<Operation>> {
         if responses.len() != self.runs.len() {
             return None;
         }
-        for (offset, response) in self.runs.iter().zip(responses) {
+        for (offset, (response, _)) in self.runs.iter().zip(responses) {
             if let EntryPayload::Command(Operation::Write { command, .. }) =
                 &mut self.entries.get_mut(*offset)?.payload
             {

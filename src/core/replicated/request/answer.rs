@@ -41,6 +41,10 @@ impl<S: Application> Replica<S> {
             self.digests.is_stale = true;
             self.quota.on_state_changed();
         }
+        self.retirement.has_history |= matches!(
+            outcome,
+            Some(Outcome::Written(_) | Outcome::Attempted(_, Ok(_)) | Outcome::Advanced(_))
+        );
         let may_have_ids = matches!(outcome, Some(Outcome::Written(_) | Outcome::Opened(..)));
         if may_have_ids || self.level() > 0 {
             self.end_founding(cx);
@@ -48,10 +52,14 @@ impl<S: Application> Replica<S> {
         let mut response = None;
         match outcome {
             Some(Outcome::Unreadable) => return self.stop(Halt::UnreadableCommand(index), cx),
+            Some(Outcome::Retired) => return self.stop(Halt::RetiredVersion(self.version()), cx),
             Some(Outcome::Written(written)) => response = Some(written),
             Some(Outcome::Attempted(number, result)) => self.on_attempted(number, &result, cx),
             Some(Outcome::Opened(node, session)) if node == self.raft().id() => self.on_opened(session, cx),
-            Some(Outcome::VersionSet) => self.on_upgraded(),
+            Some(Outcome::VersionSet) => {
+                self.retire_earlier_entries();
+                self.on_upgraded();
+            }
             Some(Outcome::TakeDigest) => self.take_digest(cx),
             Some(Outcome::CompareDigest(peer, index, digest)) => self.compare_digest(peer, index, digest, cx),
             _ => {}
@@ -140,6 +148,7 @@ impl<S: Application> Replica<S> {
         self.applier.archive.covered = (self.applied(), self.applier.state.sealed.pages);
         self.archive_pages(cx);
         self.on_upgraded();
+        self.retirement.on_restored(self.version());
         self.digests.is_stale = true;
         let last = Wait::Entry(self.applier.applied.index, Term(u64::MAX));
         while let Some((_, key)) = self.pending.first(FIRST_ENTRY, last) {
@@ -158,8 +167,11 @@ impl<S: Application> Replica<S> {
             && let Some(key) = self.ready_read()
         {
             self.budget.spend();
-            if let Some(Pending { id, task: Task::Read(query) | Task::ReadCaughtUp(query), .. }) =
-                self.finish(key, cx)
+            if let Some(Pending {
+                id,
+                task: Task::Read(query) | Task::ReadLocal(query) | Task::ReadCaughtUp(query),
+                ..
+            }) = self.finish(key, cx)
             {
                 // The read index is applied and the state has only committed entries, so the answer need not
                 // wait for an fsync.

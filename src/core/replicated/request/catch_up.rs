@@ -25,7 +25,7 @@ impl<S: Application> Replica<S> {
         if !self.state().is_copying_snapshot() && !matches!(self.halt, Some(Halt::Panicked(_))) {
             // The state has only committed entries, so the answer need not wait for an fsync.
             cx.notify_immediate(Notice::Answered { id, answer: self.state().query(query) });
-        } else if let Some(key) = self.admit(Pending::new(id, Task::Read(query)), cx) {
+        } else if let Some(key) = self.admit(Pending::new(id, Task::ReadLocal(query)), cx) {
             self.pending.set_wait(key, Wait::Applied(Index(0)));
         }
     }

@@ -72,7 +72,7 @@ impl<S: Application> Replica<S> {
                 return self.administer(id, |id| raft::Request::TransferLeadership { id, to }, cx);
             }
             Request::ReadLocal { id, query } => return self.read_local(id, query, cx),
-            Request::ReadCaughtUp { id, query } if self.is_past_fence() => {
+            Request::ReadCaughtUp { id, query } if self.is_past_fence() && !self.is_overruled() => {
                 return self.read_local(id, query, cx);
             }
             Request::ReadCaughtUp { id, query } => (id, Task::ReadCaughtUp(query)),
@@ -134,6 +134,8 @@ impl<S: Application> Replica<S> {
         let (limit, held) = (self.config.raft.max_command_bytes, self.pending.bytes());
         let cause = if self.halt.is_some() {
             Cause::Stopped
+        } else if self.is_overruled() && request.needs_right_state() {
+            Cause::Diverged
         } else if request.bytes() > limit {
             Cause::Refused(Refusal::TooLarge { limit })
         } else if self.pending.len() >= self.config.max_pending_requests
@@ -192,12 +194,12 @@ impl<S: Application> Replica<S> {
                 self.pending.set_wait(key, self.place_in_queue(request.age));
             }
             (Task::Write { command, number: None, .. }, Wait::Attempt) if self.raft().is_leader() => {
-                let operation = Operation::Write { command: command.clone(), number: None };
+                let operation = Operation::Write { command: command.at_level(self.level()), number: None };
                 self.pending.set_sent(key, Wait::Raft, self.departure());
                 self.propose(key, operation, cx);
             }
             (Task::Write { command, number, .. }, wait @ (Wait::Attempt | Wait::Number(..))) => {
-                let (command, number) = (command.clone(), *number);
+                let (command, number) = (command.at_level(self.level()), *number);
                 let Some(number) = number.or_else(|| self.own_number(wait, cx)) else { return };
                 self.pending.set_sent(key, Wait::Number(number.session, number.number), self.departure());
                 self.send_to_leader(Operation::Write { command, number: Some(number) }, cx);

@@ -46,6 +46,8 @@ pub(in crate::replicated) enum Task<Q> {
         is_keep_alive: bool,
     },
     Read(Q),
+    /// A stale read that waits until the state can be queried.
+    ReadLocal(Q),
     /// A local read that waits for the [fence](super::dispatch::Fence).
     ReadCaughtUp(Q),
     Open,
@@ -104,6 +106,12 @@ impl<Q> Pending<Q> {
         }
     }
 
+    /// Whether a replica that has diverged must reject this request. An operator needs the others to inspect
+    /// and to replace that replica.
+    pub(in crate::replicated) const fn needs_right_state(&self) -> bool {
+        !matches!(self.task, Task::ReadLocal(_) | Task::Page | Task::Admin)
+    }
+
     /// Whether this is a write that was proposed or forwarded.
     pub(super) const fn is_under_way(&self) -> bool {
         matches!(self.task, Task::Write { .. }) && !self.wait.is_unsent()
@@ -116,7 +124,7 @@ impl<Q> Pending<Q> {
             // Even if we never sent this attempt, the client may have sent the same number through another
             // node.
             (Task::Write { number: Some(_), .. }, _) => Error::Unknown(cause),
-            (Task::Read(_) | Task::ReadCaughtUp(_) | Task::Open | Task::Page, _)
+            (Task::Read(_) | Task::ReadLocal(_) | Task::ReadCaughtUp(_) | Task::Open | Task::Page, _)
             | (_, Wait::Attempt | Wait::Window(_)) => Error::NotApplied(cause),
             _ => Error::Unknown(cause),
         }

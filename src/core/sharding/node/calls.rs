@@ -194,11 +194,11 @@ impl Failure {
 
     /// Translates the error of a write that the leader of the map has submitted for a caller. If we have lost
     /// the leadership, we return a failure that makes the caller try another node.
-    pub const fn of_leader(error: replicated::Error) -> Self {
+    pub fn of_leader(error: replicated::Error) -> Self {
         match error {
             replicated::Error::NotApplied(Cause::LeadershipEnded) => Self::NotLeader(None),
             replicated::Error::Unknown(Cause::LeadershipEnded) => Self::SILENCE,
-            error => Self::Replica(error),
+            error => error.into(),
         }
     }
 
@@ -230,7 +230,14 @@ impl Failure {
 
 impl From<replicated::Error> for Failure {
     fn from(error: replicated::Error) -> Self {
-        Self::Replica(error)
+        use replicated::Error::{NotApplied, Unknown};
+        // To a caller, a replica that has diverged is as good as stopped: it asks another member. A caller of
+        // an earlier release could not decode the real cause either.
+        Self::Replica(match error {
+            NotApplied(Cause::Diverged) => NotApplied(Cause::Stopped),
+            Unknown(Cause::Diverged) => Unknown(Cause::Stopped),
+            error => error,
+        })
     }
 }
 

@@ -1,5 +1,8 @@
 //! Wraps the application's reads and writes for a group, encodes them for other nodes, and unwraps the
 //! responses.
+//!
+//! These values never enter a log, because the receiver decodes them. So they have their checksum at every
+//! level: the driver of each earlier release can read it.
 
 use alloc::vec::Vec;
 

@@ -141,7 +141,7 @@ pub struct Progress {
     /// The nodes that were silent for [`down_after`](super::Timing::down_after), or were removed. A node that dies during its drain
     /// remains silent instead.
     pub down: Vec<NodeId>,
-    /// The replicas that have halted on nodes that run, for example after a panic. They are not replaced.
+    /// The replicas that have halted on nodes that run, for example after a panic, or that have diverged. They are not replaced.
     pub halted: Vec<(NodeId, GroupId)>,
     /// The goals that need an operator.
     pub shortfalls: Vec<Shortfall>,
@@ -175,7 +175,10 @@ impl fmt::Display for Progress {
                 .try_for_each(|node| write!(f, "; {node} is {state}"))?;
         }
         for (node, group) in &self.halted {
-            write!(f, "; {group} has halted on {node}: correct the cause, and restart the node")?;
+            write!(
+                f,
+                "; {group} has halted or diverged on {node}: see that node's health, and correct the cause"
+            )?;
         }
         self.obstacles.iter().try_for_each(|(group, obstacle)| write!(f, "; {group}: {obstacle}"))?;
         self.hindrances.iter().try_for_each(|hindrance| write!(f, "; {hindrance}"))?;

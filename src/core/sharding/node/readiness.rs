@@ -6,7 +6,7 @@ use super::Timing;
 use crate::replicated::health::Condition;
 
 /// The condition of a running node, given the conditions of its replicas that hold shards. One group without
-/// a leader, or one halted replica, leaves the node ready as long as another replica is ready, because it
+/// a leader, or one halted or diverged replica, leaves the node ready as long as another replica is ready, because it
 /// still serves that group.
 pub fn node_condition(replicas: &[Condition], is_member: bool, reaches_map: bool) -> Condition {
     let hangs = |it: &&Condition| matches!(it, Condition::Stalled(_) | Condition::DiskHangs(_));
@@ -21,6 +21,7 @@ pub fn node_condition(replicas: &[Condition], is_member: bool, reaches_map: bool
         Some(condition) => condition.clone(),
         None if !is_member => Condition::Joining { store: None },
         None if serves => Condition::Ready,
+        None if replicas.contains(&Condition::Diverged) => Condition::Diverged,
         None => Condition::NoLeader,
     }
 }

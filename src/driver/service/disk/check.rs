@@ -23,6 +23,7 @@ use crate::driver::runtime::{
 use crate::id::ClusterId;
 use crate::internal::replicated::disk::{EncodedBatch, Response, Stamp};
 use crate::internal::replicated::encode_with;
+use crate::internal::versions::SERVICE_LEVEL;
 use crate::raft::{Index, Position, Term};
 use crate::replicated::Encoded;
 use crate::wire;
@@ -160,11 +161,11 @@ impl Instance {
         let version = self.subject.version;
         let position = Position { term: Term(1), index: Index(last) };
         let stamp = Stamp { cluster: ClusterId(1), identity: None, last: position, version };
-        let batch = EncodedBatch { commands, version, stamp, wants_digest: false };
+        let batch = EncodedBatch { commands, version, level: SERVICE_LEVEL, stamp, wants_digest: false };
         let doing = || format!("`apply` of the batch up to command {last}");
         let responses = call(doing, || self.opened.database.apply(&batch))?;
         self.applied = last;
-        Ok(responses)
+        Ok(responses.into_iter().map(|(response, _)| response).collect())
     }
 
     /// Applies the commands up to `last`, in batches of at most `length`.

@@ -1,7 +1,7 @@
 //! Type erasure: the node calls every database through these traits, so it is compiled only once. `call`
 //! catches the panics of a database, and says in the error which method has failed.
 
-use core::any::Any;
+use core::any::{Any, type_name};
 use core::fmt;
 use std::panic::AssertUnwindSafe;
 use std::path::Path;
@@ -9,9 +9,10 @@ use std::sync::Arc;
 
 use super::{Batch, DiskStateMachine, Fallible};
 use crate::driver::runtime::catch_unwind;
+use crate::driver::service::erased::ChangedType;
 use crate::driver::service::reply::Value;
 use crate::internal::replicated::disk::{EncodedBatch, Response};
-use crate::internal::replicated::encode_with;
+use crate::internal::replicated::{ResponseHash, encode_with, encoding_at};
 use crate::replicated::{Data, Error, Halt};
 
 pub(super) type AnyReader = Arc<dyn Any + Send + Sync>;
@@ -74,7 +75,7 @@ pub(super) struct Opened {
 
 /// An open database of any type.
 pub(super) trait AnyDatabase: Send {
-    fn apply(&mut self, batch: &EncodedBatch) -> Fallible<Vec<Response>>;
+    fn apply(&mut self, batch: &EncodedBatch) -> Fallible<Vec<(Response, ResponseHash)>>;
     fn sync(&mut self) -> Fallible;
     fn digest(&mut self) -> Fallible<Option<u64>>;
     fn reusable_bytes(&self) -> Fallible<u64>;
@@ -102,13 +103,19 @@ impl<D: DiskStateMachine> Kind for KindOf<D> {
 }
 
 impl<D: DiskStateMachine> AnyDatabase for D {
-    fn apply(&mut self, batch: &EncodedBatch) -> Fallible<Vec<Response>> {
+    fn apply(&mut self, batch: &EncodedBatch) -> Fallible<Vec<(Response, ResponseHash)>> {
+        if batch.version < D::MIN_VERSION && !batch.commands.is_empty() {
+            return Err(Halt::RetiredVersion(batch.version).into());
+        }
         let decoded = batch.commands.iter().map(|(index, command)| {
-            command.decode().map(|command| (*index, command)).ok_or(Halt::UnreadableCommand(*index))
+            let unreadable =
+                || ChangedType { name: type_name::<D::Command>(), halt: Halt::UnreadableCommand(*index) };
+            command.decode().map(|command| (*index, command)).ok_or_else(unreadable)
         });
         let commands = decoded.collect::<Result<_, _>>()?;
+        let EncodedBatch { version, level, stamp, .. } = *batch;
         let responses =
-            DiskStateMachine::apply(self, Batch::new(commands, batch.stamp.encode(), batch.version))?;
+            DiskStateMachine::apply(self, Batch { commands, stamp: stamp.encode(), version, level })?;
         let found = responses.len();
         let expected = batch.commands.len();
         if found != expected {
@@ -117,7 +124,8 @@ impl<D: DiskStateMachine> AnyDatabase for D {
             )
             .into());
         }
-        Ok(responses.iter().map(|response| Response(encode_with(D::ENCODING, response))).collect())
+        let encoding = encoding_at(D::ENCODING, level);
+        Ok(responses.iter().map(|it| (Response(encode_with(encoding, it)), ResponseHash::of(it))).collect())
     }
 
     fn sync(&mut self) -> Fallible {

@@ -18,6 +18,7 @@ use crate::driver::service::{Service, Setup};
 use crate::driver::store::StoreError;
 use crate::durable::DurableState;
 use crate::internal::replicated::disk::Echo;
+use crate::internal::replicated::supported_version;
 use crate::internal::require;
 use crate::raft::{LOG, SNAPSHOT};
 
@@ -37,7 +38,8 @@ impl Setup {
         directory: impl AsRef<Path>,
         options: D::Options,
     ) -> Result<DiskService<D>, StartError> {
-        self.config.max_version = self.config.max_version.min(D::VERSION);
+        self.config.max_version =
+            supported_version(&self.config, D::MIN_VERSION, D::VERSION).map_err(StartError::Options)?;
         let (node, workers) = self.start_with_database(directory.as_ref(), kind_of::<D>(options))?;
         Ok(DiskService { service: Service::new(node), workers, state_machine: PhantomData })
     }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use crate::internal::versions::SERVICE_LEVEL;
 use crate::raft::Index;
 use crate::replicated::Data;
 #[cfg(doc)]
@@ -23,13 +24,15 @@ pub struct Batch<C> {
     pub stamp: Vec<u8>,
     /// The active [version](StateMachine::set_version) for these commands.
     pub version: u32,
+    /// The active [level](crate::replicated::Rules::level) of this library for these commands. All replicas see the same one.
+    pub level: u32,
 }
 
 impl<C> Batch<C> {
-    /// A batch for a test of your own.
+    /// A batch at the highest level, for a test of your own.
     #[must_use]
     pub const fn new(commands: Vec<(Index, C)>, stamp: Vec<u8>, version: u32) -> Self {
-        Self { commands, stamp, version }
+        Self { commands, stamp, version, level: SERVICE_LEVEL }
     }
 }
 
@@ -63,10 +66,12 @@ pub trait DiskStateMachine: Sized + Send + 'static {
 
     /// As [`StateMachine::VERSION`]. The active one is [`Batch::version`].
     const VERSION: u32 = 0;
+    /// As [`StateMachine::MIN_VERSION`]. No batch has a command of an older version. The database itself may be older.
+    const MIN_VERSION: u32 = 0;
     /// The format of new commands and responses. Stored values are read in the format that they have.
     ///
     /// [`Encoding`] lists the types that each format can read. The default cannot read a `serde_json::Value`.
-    const ENCODING: Encoding = Encoding::Postcard;
+    const ENCODING: Encoding = Encoding::Checked;
     /// As [`StateMachine::APPLICATION`].
     const APPLICATION: &'static str = "";
 
@@ -120,6 +125,9 @@ pub trait DiskStateMachine: Sized + Send + 'static {
 
     /// As [`StateMachine::digest`]. It is called about once a second while there are writes, and the next batch waits for it. So
     /// for large data, update a hash in each transaction.
+    ///
+    /// With the default, the replicas compare the responses since their previous comparison. A node skips the comparison that
+    /// follows its start. One that a majority has contradicted must be replaced, because later responses prove nothing about its data.
     ///
     /// # Errors
     /// The node stops.

@@ -4,8 +4,9 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use quorate::driver::link::MemoryNetwork;
-use quorate::driver::service::{Event, Health, Setup};
+use quorate::driver::service::{Condition, Event, Health, Setup};
 use quorate::id::{ClusterId, NodeId};
+use quorate::replicated::{Cause, Error};
 use quorate::testing::simulation::{DatabaseFiles, Fault, Sim, SimNode, SimNodes};
 
 use super::fixture::{HOME, Node, SECOND, cluster, enrol};
@@ -58,6 +59,56 @@ async fn outrun(sim: Sim, leader: &SimNode<Node>, follower: &SimNode<Node>) {
     }
     sim.inject(Fault::Reset(follower.host()));
     sim.heal_all();
+}
+
+#[test]
+fn without_a_digest_a_wrong_response_stops_its_replica() {
+    scripted(async |sim, options| {
+        options.set(Some(Trouble::NoDigest));
+        let nodes = cluster(sim, &options);
+        let diverged = async || {
+            let mut found = Vec::new();
+            for node in nodes.all() {
+                let health = health(&node).await;
+                assert_eq!(
+                    health.status.diverged.is_some(),
+                    health.condition == Condition::Diverged,
+                    "{health}"
+                );
+                found.extend(health.status.diverged.map(|_| node));
+            }
+            found
+        };
+        // A restart loses responses, which is no divergence.
+        for node in elected(&nodes).await {
+            write(&nodes, 3).await;
+            restart(sim, &node).await;
+            write(&nodes, 3).await;
+            sim.sleep(3 * SECOND).await;
+            assert!(diverged().await.is_empty());
+        }
+
+        sim.tolerate_node_errors();
+        options.set(Some(Trouble::WrongResponse));
+        write(&nodes, 1).await;
+        sim.sleep(4 * SECOND).await;
+        let Ok([wrong]) = <[_; 1]>::try_from(diverged().await) else {
+            panic!("not exactly one has diverged")
+        };
+        // Neither a restart nor later agreement shows that its data are right.
+        restart(sim, &wrong).await;
+        write(&nodes, 3).await;
+        sim.sleep(4 * SECOND).await;
+        let read = wrong.call(async |Node(service)| service.reader().await.map(drop)).await;
+        assert_eq!(read, Ok(Err(Error::NotApplied(Cause::Diverged))));
+        assert_eq!(diverged().await.len(), 1);
+    });
+}
+
+async fn restart(sim: Sim, node: &SimNode<Node>) {
+    sim.inject(Fault::Kill(node.host()));
+    sim.heal_all();
+    sim.sleep(2 * SECOND).await;
 }
 
 #[test]

@@ -71,6 +71,10 @@ pub enum Trouble {
     InstallationHangs,
     OpenFails,
     SyncFails,
+    /// The databases have no digest.
+    NoDigest,
+    /// As `NoDigest`, and the next batch with a command, at any one node, returns wrong responses.
+    WrongResponse,
 }
 
 impl Options {
@@ -177,6 +181,10 @@ impl DiskStateMachine for Table {
         data.append(Segment { rows, stamp: Some(batch.stamp) });
         self.reader.options.files.write(&self.directory.join(TAIL), &self.encode_tail(data.clone()))?;
         *self.reader.data.lock().unwrap() = data;
+        if !batch.commands.is_empty() && self.reader.options.has(Trouble::WrongResponse) {
+            self.reader.options.set(Some(Trouble::NoDigest));
+            return Ok(vec![Index(0); batch.commands.len()]);
+        }
         Ok(batch.commands.iter().map(|(index, _)| *index).collect())
     }
 
@@ -204,6 +212,9 @@ impl DiskStateMachine for Table {
     }
 
     fn digest(&mut self) -> Fallible<Option<u64>> {
+        if self.reader.options.has(Trouble::NoDigest) || self.reader.options.has(Trouble::WrongResponse) {
+            return Ok(None);
+        }
         Ok(Some(self.reader.rows().iter().fold(0, |hash, row| hash.rotate_left(1) ^ row.value)))
     }
 }
