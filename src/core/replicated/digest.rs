@@ -123,7 +123,8 @@ impl<S: Application> Replica<S> {
         // first still waits. That is harmless: `compare_digest` compares only digests of the same entry, so
         // at worst it skips a comparison.
         let is_due = self.digests.is_stale && self.level() > 0 && !self.state().is_copying_snapshot();
-        if is_due && (self.digests.latest.is_some() || self.level() >= CHECKS_LEVEL || self.has_digests()) {
+        let compares_responses = self.level() >= CHECKS_LEVEL && self.other_members().next().is_some();
+        if is_due && (self.digests.latest.is_some() || compares_responses || self.has_digests()) {
             self.propose(IGNORED, Operation::TakeDigest, cx);
         }
     }

@@ -123,7 +123,11 @@ impl Node {
         // A read without a query asks the event loop to capture the state. The read is linearizable, so a
         // node that lags or is partitioned cannot back up an old state.
         let capture = self.submit(Asked::Read, None, |id| Request::Read { id, query: None });
-        let mut writer = capture.typed::<Capture>().wait().map_err(BackupError::Request)??;
+        let mut writer = capture.typed::<Capture>().wait().map_err(|error| {
+            // If we are overruled, the read fails before the writer can report that.
+            let diverged = lock(&self.state.health).status.diverged;
+            diverged.map_or(BackupError::Request(error), |since| BackupError::Diverged { since })
+        })??;
         let mut window = VecDeque::new();
         loop {
             let status = lock(&self.state.health).status;

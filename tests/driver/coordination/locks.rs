@@ -165,7 +165,7 @@ fn locks_work_under_an_old_leader_and_after_its_upgrade() {
 
     fixture.max_levels[0] = None;
     fixture.restart(0);
-    eventually("level 2", || (fixture.nodes[0].service().health().status.level == 2).then_some(()));
+    eventually("level 3", || (fixture.nodes[0].service().health().status.level == 3).then_some(()));
     drop(guard);
     let entry = finish(second).unwrap();
     drop(first);

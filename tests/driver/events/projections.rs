@@ -194,6 +194,6 @@ fn windows_have_the_golden_bytes() {
     let mut windows = Tumbling::<u8>::new(Duration::from_secs(10), Duration::from_secs(2)).unwrap();
     windows.add(Duration::from_secs(31), |count| *count = 7).unwrap();
     windows.advance(Duration::from_secs(25));
-    let bytes = quorate::wire::Encoding::Postcard.encode(&windows).unwrap();
+    let bytes = Encoding::Postcard.encode(&windows).unwrap();
     assert_eq!(bytes, [1, 0x0a, 0, 2, 0, 3, 1, 0x1f, 0, 0x17, 0, 1, 0x1e, 0, 0x28, 0, 7]);
 }

@@ -46,8 +46,10 @@ impl Node {
         };
         // Make a linearizable read first, so that a node that lags or is partitioned cannot back up an old
         // state.
-        self.read(Box::new(())).typed::<()>().wait().map_err(BackupError::Request)?;
+        let read = self.read(Box::new(())).typed::<()>().wait();
+        // If we are overruled, the read has failed too, but this error says more.
         refuse_diverged()?;
+        read.map_err(BackupError::Request)?;
         let began = self.state.runtime.wall_time();
         let mut copy = workers.checkpoint_for_backup()?;
         let health = self.health();

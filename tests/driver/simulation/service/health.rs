@@ -35,7 +35,8 @@ fn a_leader_shows_the_lag_and_the_silence_of_a_dead_member() {
         assert!(report.is_ready());
         assert!(report.members.iter().all(|member| member.is_live == Some(member.node != dead.id())));
         let member = report.members.iter().find(|member| member.node == dead.id()).unwrap();
-        assert_eq!(member.lag, Some(WRITES));
+        // The comparison of the responses has added two entries.
+        assert_eq!(member.lag, Some(WRITES + 2));
         assert_eq!(member.last_contact.unwrap().as_secs(), 2);
         assert_eq!(member.waits_for, Some(Obstacle::Contact));
         assert!(report.to_string().contains(&format!("{}: voter, silent", member.node)), "{report}");

@@ -107,7 +107,7 @@ impl Fixture {
         let founders: Vec<_> = founders.iter().copied().map(NodeId).collect();
         let mut fixture = Self {
             cluster: Cluster::new(to_u32(dice.below(1 << 32))),
-            outdated: dice.one_in(3).then(|| (dice.pick(&founders), dice.pick(&[0, 1]))),
+            outdated: dice.one_in(3).then(|| (dice.pick(&founders), dice.pick(&[0, 1, 2]))),
             has_long_outages: dice.one_in(3),
             dice,
             consensus: Consensus::default(),

@@ -82,7 +82,7 @@ impl Clients {
             are_served = false;
         }
         let reference = &fixture.verdicts.reference;
-        let is_upgraded = (reference.version, reference.rules.level) == (1, 2);
+        let is_upgraded = (reference.version, reference.rules.level) == (1, 3);
         are_served && reference.summary.deadline.is_none() && is_upgraded == fixture.outdated.is_none()
     }
 

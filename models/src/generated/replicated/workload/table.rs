@@ -46,7 +46,7 @@ fn operation(index: Index, reference: &Reference, dice: &mut Dice) -> Operation 
     let (session, acknowledged) = dice.pick(&sessions);
 
     let mut rules = Rules::default();
-    rules.level = dice.pick(&[1, 1, 2]);
+    rules.level = dice.pick(&[1, 1, 2, 3]);
     rules.max_response_bytes = dice.below(150);
     rules.max_session_bytes = dice.below(80);
     match dice.below(40) {
@@ -55,7 +55,7 @@ fn operation(index: Index, reference: &Reference, dice: &mut Dice) -> Operation 
         6..10 if reference.rules.level > 0 => Operation::Release(session),
         10..15 => Operation::Advance { elapsed_ms: dice.pick(&[1, 99, 100, 200, 700]) },
         15 => Operation::SetVersion(dice.pick(&[0, 1])),
-        16 if rules.level == 2 => Operation::Upgrade { rules, id_offset: dice.below(1 << 52) },
+        16 if rules.level >= 2 => Operation::Upgrade { rules, id_offset: dice.below(1 << 52) },
         16 => Operation::SetRules(rules),
         _ => {
             let number = (acknowledged + dice.below(5)).saturating_sub(1);
