@@ -1,4 +1,4 @@
-//! Two replicas of a CRDT document continue from the stores of `8ab20df7`.
+//! Two replicas of a CRDT document continue from the stores of `8ab20df7` and `02338dec`.
 //!
 //! Both had the stops Bern, Thun, Chur and Zug. Then each replica changed the document offline:
 //!
@@ -86,7 +86,16 @@ fn assert_converge(replicas: &[Replica; 2], expected: &str) {
 
 #[test]
 fn the_offline_changes_of_a_document_merge() {
-    let (_exclusive, fixture) = Fixture::unpack("8ab20df7/crdt", write);
+    assert_offline_changes_merge("8ab20df7/crdt");
+}
+
+#[test]
+fn a_document_of_0_1_4_merges() {
+    assert_offline_changes_merge("02338dec/crdt");
+}
+
+fn assert_offline_changes_merge(archive: &str) {
+    let (_exclusive, fixture) = Fixture::unpack(archive, write);
     let stored = [
         r#"{"name":"Alps","stops":["Bern","Chur","Zug","Sion"],"cost":130}"#,
         r#"{"name":"Jura","stops":["Chur","Bern","Thun","Zug"],"cost":95}"#,

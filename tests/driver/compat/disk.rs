@@ -1,4 +1,5 @@
-//! A service with its state on disk continues from the directories of `4e5f66b4`, and is restored from a backup of that release.
+//! A service with its state on disk continues from the directories of `4e5f66b4` and `02338dec`, and is
+//! restored from their backups.
 //!
 //! The database of each of three nodes has two lines. Node 3 has received them as a copy. The logs of nodes 1 and 2 have two more
 //! lines, and the backup has all four. A session wrote one line of each pair.
@@ -14,13 +15,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::fixture::{CLUSTER, Fixture, NODES, Network, SMALL_LOG_BYTES, eventually, ok, reply, wait_until};
 
-const ARCHIVE: &str = "4e5f66b4/disk";
+const OLDEST: &str = "4e5f66b4/disk";
+const OF_0_1_4: &str = "02338dec/disk";
 const BACKUP: &str = "backup";
 const STORED_LINES: [&str; 4] = ["first", "first of the session", "second", "second of the session"];
 
 #[test]
 fn a_state_on_disk_continues_with_its_log_and_session() {
-    let (_exclusive, fixture) = Fixture::unpack(ARCHIVE, write);
+    assert_state_continues(OLDEST);
+}
+
+#[test]
+fn a_state_on_disk_of_0_1_4_continues() {
+    assert_state_continues(OF_0_1_4);
+}
+
+fn assert_state_continues(archive: &str) {
+    let (_exclusive, fixture) = Fixture::unpack(archive, write);
     let network = Network::new();
     for node in NODES {
         assert_eq!(stored_lines(&fixture, node), STORED_LINES[..2], "only the logs have the other lines");
@@ -63,14 +74,16 @@ fn a_state_on_disk_is_recovered_from_a_survivor() {
 }
 
 fn assert_new_cluster_is_whole(create: fn(&Fixture, &Setup, &Path)) {
-    let (_exclusive, fixture) = Fixture::unpack(ARCHIVE, write);
-    let setup = Network::new().service_setup(ClusterId(2), NODES[0], &NODES[..1]);
-    let directory = fixture.path("new");
-    create(&fixture, &setup, &directory);
-    let node = setup.start_on_disk::<Journal>(directory, ()).unwrap();
-    assert_eq!(lines(&node), STORED_LINES);
-    assert_eq!(ok(node.write(append("new"))), 5);
-    crash(&node);
+    for archive in [OLDEST, OF_0_1_4] {
+        let (_exclusive, fixture) = Fixture::unpack(archive, write);
+        let setup = Network::new().service_setup(ClusterId(2), NODES[0], &NODES[..1]);
+        let directory = fixture.path("new");
+        create(&fixture, &setup, &directory);
+        let node = setup.start_on_disk::<Journal>(directory, ()).unwrap();
+        assert_eq!(lines(&node), STORED_LINES);
+        assert_eq!(ok(node.write(append("new"))), 5);
+        crash(&node);
+    }
 }
 
 fn write(fixture: &Fixture) {
@@ -172,6 +185,7 @@ impl DiskStateMachine for Journal {
     type Response = usize;
     type Reader = Arc<Mutex<Data>>;
     type Options = ();
+    const APPLICATION: &str = "journal";
 
     fn open(directory: &Path, (): &()) -> Fallible<(Self, Self::Reader, Option<Vec<u8>>)> {
         let data = Data::load(directory)?;

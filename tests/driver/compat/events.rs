@@ -1,4 +1,5 @@
-//! An event store and a queue continue from the directory that `EventNode::open` of `8ab20df7` created.
+//! An event store and a queue continue from the directory that `EventNode::open` of `8ab20df7` or
+//! `02338dec` created.
 //!
 //! Two streams have 36 events. The oldest are in the pages of the archive, and the last six are only in the log.
 //! A named producer has published the orders 1 to 7 to one consumer group:
@@ -116,7 +117,16 @@ fn assert_events(found: Vec<StoredEvent>, positions: impl Iterator<Item = u64>) 
 
 #[test]
 fn streams_continue_with_their_archive_and_event_ids() {
-    let (_exclusive, fixture) = Fixture::unpack("8ab20df7/events", write);
+    assert_streams_continue("8ab20df7/events");
+}
+
+#[test]
+fn streams_of_0_1_4_continue() {
+    assert_streams_continue("02338dec/events");
+}
+
+fn assert_streams_continue(archive: &str) {
+    let (_exclusive, fixture) = Fixture::unpack(archive, write);
     let node = EventNode::start(open_for_setup(&fixture), fixture.store(NODES[0])).unwrap();
 
     assert_events(ok(node.read_all(EventPosition::START, usize::MAX)), 1..=EVENTS);
@@ -136,7 +146,16 @@ fn streams_continue_with_their_archive_and_event_ids() {
 
 #[test]
 fn a_queue_delivers_exactly_its_unacknowledged_messages() {
-    let (_exclusive, fixture) = Fixture::unpack("8ab20df7/events", write);
+    assert_queue_continues("8ab20df7/events");
+}
+
+#[test]
+fn a_queue_of_0_1_4_continues() {
+    assert_queue_continues("02338dec/events");
+}
+
+fn assert_queue_continues(archive: &str) {
+    let (_exclusive, fixture) = Fixture::unpack(archive, write);
     let node = EventNode::start(open_for_setup(&fixture), fixture.store(NODES[0])).unwrap();
     assert_eq!(ok(node.group_status(GROUP)).backlog, 5);
 

@@ -1,4 +1,4 @@
-//! A keyspace continues from the directory that `KeyspaceNode::open` of `8ab20df7` created.
+//! A keyspace continues from the directory that `KeyspaceNode::open` of `8ab20df7` or `02338dec` created.
 //!
 //! The snapshot has keys, their history, a long lease with a key, and a lock that is held. The log after it has a
 //! transaction, and a short lease with a key. That lease expires during the test.
@@ -80,7 +80,16 @@ fn describe_event(event: &KeyEvent) -> String {
 
 #[test]
 fn a_keyspace_continues_with_its_history_leases_and_lock() {
-    let (_exclusive, fixture) = Fixture::unpack("8ab20df7/keyspace", write);
+    assert_keyspace_continues("8ab20df7/keyspace");
+}
+
+#[test]
+fn a_keyspace_of_0_1_4_continues() {
+    assert_keyspace_continues("02338dec/keyspace");
+}
+
+fn assert_keyspace_continues(archive: &str) {
+    let (_exclusive, fixture) = Fixture::unpack(archive, write);
     let Client { long_lease, lock_key } = fixture.client_state();
     let node = open(&fixture);
 

@@ -1,4 +1,4 @@
-//! Leaderless registers continue from the stores of `8ab20df7` and `c714d7c1`.
+//! Leaderless registers continue from the stores of `8ab20df7` and `c714d7c1`. `02338dec` has both kinds.
 //!
 //! In the archive of `c714d7c1`, member 3 has lost its disk, and its new store is excluded.
 //!
@@ -69,7 +69,16 @@ fn write(fixture: &Fixture) {
 
 #[test]
 fn registers_repair_a_stale_member_and_accept_writes() {
-    let (_exclusive, fixture) = Fixture::unpack("8ab20df7/leaderless", write);
+    assert_registers_continue("8ab20df7/leaderless");
+}
+
+#[test]
+fn registers_of_0_1_4_continue() {
+    assert_registers_continue("02338dec/leaderless");
+}
+
+fn assert_registers_continue(archive: &str) {
+    let (_exclusive, fixture) = Fixture::unpack(archive, write);
     let network = Network::new();
 
     // Each quorum includes the stale member, so a read can only end after its repair.
@@ -109,7 +118,16 @@ fn write_with_an_excluded_store(fixture: &Fixture) {
 
 #[test]
 fn an_excluded_store_stays_excluded_until_it_is_rebuilt() {
-    let (_exclusive, fixture) = Fixture::unpack("c714d7c1/leaderless", write_with_an_excluded_store);
+    assert_store_stays_excluded("c714d7c1/leaderless");
+}
+
+#[test]
+fn an_excluded_store_of_0_1_4_stays_excluded() {
+    assert_store_stays_excluded("02338dec/leaderless-excluded");
+}
+
+fn assert_store_stays_excluded(archive: &str) {
+    let (_exclusive, fixture) = Fixture::unpack(archive, write_with_an_excluded_store);
     let network = Network::new();
 
     // No other member is running yet, so the exclusion can only have come from the store.

@@ -53,6 +53,15 @@
 //! |---|---|---|
 //! | `leaderless` | three members, one of them with an excluded store | `leaderless.rs` |
 //! | `sqlite` | a killed node of `quorate-sqlite`, and its backup | `examples/sqlite` |
+//!
+//! `02338dec` (release 0.1.4) has written the newest form of every archive above, from `service` on, except for
+//! `service-created`. Its `service` also has a backup. These archives have new names:
+//!
+//! | archive | content | tested in |
+//! |---|---|---|
+//! | `crdt`, `crdt-packed`, `crdt-ends` | the three kinds of `crdt` above, in that order | `crdt.rs`, `crdt/` |
+//! | `leaderless`, `leaderless-excluded` | a stale member; an excluded store | `leaderless.rs` |
+//! | `sagas-recovered` | a recovered cluster with held sagas | `sagas.rs` |
 #![cfg(all(
     feature = "commit",
     feature = "crdt",

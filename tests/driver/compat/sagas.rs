@@ -1,4 +1,4 @@
-//! Sagas continue from the stores of two releases: `sagas` is one directory, and `sagas-replicated` has three nodes.
+//! Sagas continue from the stores of three releases: `sagas` is one directory, and `sagas-replicated` has three nodes.
 //!
 //! An order reserves, waits for an approval, charges (the pivot), and ships. All stores have the same orders:
 //!
@@ -12,15 +12,20 @@
 //! | `stuck` | needs an operator, after a refused shipment |
 //!
 //! `8ab20df7` has all orders in its journal. `0423ce6b` has moved the two ended ones into a block of the engine's archive, and
-//! stores values with the names of their fields.
+//! stores values with the names of their fields. So does `02338dec`.
+//!
+//! `sagas-recovered` is the one node of a cluster that was recovered from such a replica. An operator has
+//! released `waiting`. The other open orders are held, and so are new ones.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate::driver::sagas::{Error, Failure, Filter, Reply, Report, Saga, Sagas, Setup, Status, Step};
+use quorate::id::ClusterId;
 use quorate::saga::Resolution;
 use quorate::saga::workflow::Refusal;
 use serde::{Deserialize, Serialize};
@@ -29,6 +34,7 @@ use crate::fixture::{CLUSTER, Fixture, NODES, Network, PATIENCE, eventually, ok,
 
 /// Deadlines and the retention count in wall-clock time, which continues while the stores are in their archive.
 const CENTURIES: Duration = Duration::from_secs(300 * 365 * 24 * 3600);
+const RECOVERED_CLUSTER: ClusterId = ClusterId(2);
 const KEYS: [&str; 6] = ["completed", "compensated", "mid-step", "waiting", "compensating", "stuck"];
 
 const STORED: [&str; 6] = [
@@ -133,6 +139,7 @@ fn describe(report: &Report) -> String {
 enum Deployment {
     OneDirectory,
     ThreeNodes,
+    Recovered,
 }
 
 /// The running nodes of one archive.
@@ -153,8 +160,13 @@ impl Shop {
             setup.config.retention = CENTURIES;
             // Each election on a loaded machine counts as a restart.
             setup.config.max_restarts = u16::MAX;
-            if let Deployment::ThreeNodes = deployment {
-                setup = setup.replicated(CLUSTER, me, Network::addresses(&NODES));
+            let cluster = match deployment {
+                Deployment::OneDirectory => None,
+                Deployment::ThreeNodes => Some((CLUSTER, &NODES[..])),
+                Deployment::Recovered => Some((RECOVERED_CLUSTER, &NODES[..1])),
+            };
+            if let Some((cluster, voters)) = cluster {
+                setup = setup.replicated(cluster, me, Network::addresses(voters));
                 setup.raft.as_mut().unwrap().disk_timeout = PATIENCE;
                 network.attach(&mut setup.options);
             }
@@ -162,7 +174,7 @@ impl Shop {
             setup.open(fixture.store(me)).unwrap()
         };
         let nodes = match deployment {
-            Deployment::OneDirectory => vec![open(NODES[0])],
+            Deployment::OneDirectory | Deployment::Recovered => vec![open(NODES[0])],
             Deployment::ThreeNodes => NODES.map(open).into(),
         };
         Self { nodes, saga, systems }
@@ -229,6 +241,23 @@ fn write_with_block(fixture: &Fixture, deployment: Deployment) {
         wait_until("level 2", || shop.nodes.iter().all(|node| node.cluster().health().status.level == 2));
     }
     write_orders(fixture, &shop);
+}
+
+fn write_recovered(fixture: &Fixture) {
+    write_with_block(fixture, Deployment::ThreeNodes);
+    let founder = Setup::new().with(&definition(&Arc::default()));
+    let mut founder = founder.replicated(RECOVERED_CLUSTER, NODES[0], Network::addresses(&NODES[..1]));
+    founder.config.retention = CENTURIES;
+    let stores = NODES.map(|node| fixture.store(node));
+    let is_newest = |store: &&_| founder.plan_recovery(store, &stores).unwrap().check().is_ok();
+    let recovered = fixture.path("recovered");
+    _ = founder.recover(stores.iter().find(is_newest).unwrap(), &recovered).unwrap();
+    stores.iter().for_each(|store| fs::remove_dir_all(store).unwrap());
+    fs::rename(recovered, &stores[0]).unwrap();
+
+    let shop = Shop::open(fixture, Deployment::Recovered, |_, _| {});
+    shop.request(|node| node.release("waiting")).unwrap();
+    shop.stop();
 }
 
 fn write_orders(fixture: &Fixture, shop: &Shop) {
@@ -330,4 +359,37 @@ fn sagas_with_an_archive_on_three_nodes_finish() {
         Fixture::unpack("0423ce6b/sagas-replicated", |it| write_with_block(it, Deployment::ThreeNodes));
     assert!(fixture.store_contains(NODES[0], "has_valid_card"), "the stored values have no names");
     assert_sagas_finish_with_block(&fixture, Deployment::ThreeNodes);
+}
+
+#[test]
+fn sagas_of_0_1_4_in_one_directory_finish() {
+    let (_exclusive, fixture) =
+        Fixture::unpack("02338dec/sagas", |it| write_with_block(it, Deployment::OneDirectory));
+    assert_sagas_finish_with_block(&fixture, Deployment::OneDirectory);
+}
+
+#[test]
+fn sagas_of_0_1_4_on_three_nodes_finish() {
+    let (_exclusive, fixture) =
+        Fixture::unpack("02338dec/sagas-replicated", |it| write_with_block(it, Deployment::ThreeNodes));
+    assert_sagas_finish_with_block(&fixture, Deployment::ThreeNodes);
+}
+
+#[test]
+fn recovered_sagas_stay_held_until_they_are_released() {
+    let (_exclusive, fixture) = Fixture::unpack("02338dec/sagas-recovered", write_recovered);
+    let shop = Shop::open(&fixture, Deployment::Recovered, |_, _| {});
+    let statuses = KEYS.map(|key| shop.request(|node| node.get(key)).unwrap().status());
+    let (held, released) = (Status::Held, Status::Running);
+    assert_eq!(statuses, [Status::Completed, Status::Compensated, held, released, held, held]);
+    assert!(eventually("a leader", || shop.nodes[0].statistics().holds_starts));
+    assert_eq!(shop.systems.calls(), Calls::new());
+
+    for key in KEYS {
+        shop.request(|node| node.release(key)).unwrap();
+    }
+    shop.request(Sagas::lift_hold).unwrap();
+    finish_orders(&shop);
+    shop.stop();
+    assert_calls(&fixture, &shop);
 }

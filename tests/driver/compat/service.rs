@@ -1,12 +1,16 @@
-//! A replicated service continues from the stores of `8ab20df7`, at level 1, and from those of `0423ce6b`, at level 2.
+//! A replicated service continues from the stores of `8ab20df7`, at level 1, and from those of `0423ce6b`
+//! and `02338dec`, at level 2.
 //!
 //! - `service`: three nodes. Their snapshots have two lines, and the log has two more. A session wrote one line of each
-//!   pair, and has acknowledged neither response. Node 3 lacks the last two lines.
+//!   pair, and has acknowledged neither response. Node 3 lacks the last two lines. `02338dec` also has a backup
+//!   with all four.
 //! - `service-created`: the redb file that `Setup::create` of `8ab20df7` wrote for a single node. The node never started.
+
+use std::path::Path;
 
 use quorate::driver::RedbStore;
 use quorate::driver::service::{Service, Setup};
-use quorate::id::NodeId;
+use quorate::id::{ClusterId, NodeId};
 use quorate::raft::Index;
 use quorate::replicated::{CommandNumber, SessionId, StateMachine};
 use serde::{Deserialize, Serialize};
@@ -16,6 +20,7 @@ use crate::fixture::{
     wait_until,
 };
 
+const BACKUP: &str = "backup";
 const STORED_LINES: [&str; 4] = ["first", "first of the session", "second", "second of the session"];
 
 #[derive(Default)]
@@ -35,6 +40,7 @@ impl StateMachine for Journal {
     type Query = ();
     type Answer = Vec<String>;
     type Snapshot = Vec<String>;
+    const APPLICATION: &str = "journal";
 
     fn apply(&mut self, _: Index, command: Command) -> usize {
         if let Command::Append(line) = command {
@@ -113,6 +119,46 @@ fn a_service_continues_at_level_2() {
     assert!(fixture.client_state::<SessionId>().0 > u32::MAX.into(), "the id of the session has no offset");
     let stored_level = 2;
     assert_cluster_continues(&fixture, stored_level);
+}
+
+fn write_cluster_with_backup(fixture: &Fixture) {
+    write_cluster(fixture);
+    let network = Network::new();
+    let nodes = [NODES[0], NODES[1]].map(|me| start(fixture, &network, me));
+    nodes[1].backup(fixture.path(BACKUP), |_, _| {}).unwrap();
+    nodes.iter().for_each(stop);
+}
+
+#[test]
+fn a_service_of_0_1_4_continues() {
+    let (_exclusive, fixture) = Fixture::unpack("02338dec/service", write_cluster_with_backup);
+    let stored_level = 2;
+    assert_cluster_continues(&fixture, stored_level);
+}
+
+#[test]
+fn a_backup_of_0_1_4_is_restored() {
+    assert_new_cluster_is_whole(|fixture, setup, directory| {
+        _ = setup.restore::<Journal>(fixture.path(BACKUP), directory, |_, _| {}).unwrap();
+    });
+}
+
+#[test]
+fn a_survivor_of_0_1_4_is_recovered() {
+    assert_new_cluster_is_whole(|fixture, setup, directory| {
+        _ = setup.recover::<Journal>(fixture.store(NODES[1]), directory, |_, _| {}).unwrap();
+    });
+}
+
+fn assert_new_cluster_is_whole(create: fn(&Fixture, &Setup, &Path)) {
+    let (_exclusive, fixture) = Fixture::unpack("02338dec/service", write_cluster_with_backup);
+    let setup = Network::new().service_setup(ClusterId(2), NODES[0], &NODES[..1]);
+    let directory = fixture.path("new");
+    create(&fixture, &setup, &directory);
+    let node = setup.start::<Journal>(directory).unwrap();
+    assert_eq!(ok(node.read(())), STORED_LINES);
+    assert_eq!(ok(node.write(append("new"))), 5);
+    stop(&node);
 }
 
 fn assert_cluster_continues(fixture: &Fixture, stored_level: u32) {

@@ -1,11 +1,11 @@
-//! A sharded service continues from the stores of `8ab20df7` and `0423ce6b`, and finishes a move.
+//! A sharded service continues from the stores of `8ab20df7`, `0423ce6b` and `02338dec`, and finishes a move.
 //!
 //! Three nodes hold the map and three data groups. Balancing is off. The 64 counters are in four shards, and the last
 //! shard is moving from the third group to the first. Its first chunk is copied, and a counter in that chunk has changed
 //! since. The map and each data group have a snapshot.
 //!
-//! The groups of `0423ce6b` are at level 2, and its map has a repair delay. That archive also has a backup, which was taken
-//! during the move.
+//! The groups of the two later archives are at level 2, and their map has a repair delay. These archives also
+//! have a backup, which was taken during the move.
 
 use std::fs::File;
 use std::time::Duration;
@@ -43,6 +43,7 @@ impl StateMachine for Counters {
     type Query = Name;
     type Answer = u64;
     type Snapshot = Table<u64>;
+    const APPLICATION: &str = "counters";
 
     fn apply(&mut self, _: Index, (name, amount): (Name, u64)) -> u64 {
         let sum = self.query(name) + amount;
@@ -177,7 +178,16 @@ fn shards_continue_and_their_move_completes() {
 
 #[test]
 fn shards_continue_their_move_at_level_2() {
-    let (_exclusive, fixture) = Fixture::unpack("0423ce6b/shards", write_with_backup);
+    assert_move_continues_at_level_2("0423ce6b/shards");
+}
+
+#[test]
+fn shards_of_0_1_4_continue_their_move() {
+    assert_move_continues_at_level_2("02338dec/shards");
+}
+
+fn assert_move_continues_at_level_2(archive: &str) {
+    let (_exclusive, fixture) = Fixture::unpack(archive, write_with_backup);
 
     // Without a majority, the map and the three data groups can only have their level from the store.
     let alone: Node = setup(&Network::new(), CLUSTER, NODES[0]).start(fixture.store(NODES[0])).unwrap();
@@ -193,7 +203,16 @@ fn shards_continue_their_move_at_level_2() {
 
 #[test]
 fn a_backup_of_moving_shards_restores_each_key_once() {
-    let (_exclusive, fixture) = Fixture::unpack("0423ce6b/shards", write_with_backup);
+    assert_backup_restores_each_key_once("0423ce6b/shards");
+}
+
+#[test]
+fn a_backup_of_shards_of_0_1_4_is_restored() {
+    assert_backup_restores_each_key_once("02338dec/shards");
+}
+
+fn assert_backup_restores_each_key_once(archive: &str) {
+    let (_exclusive, fixture) = Fixture::unpack(archive, write_with_backup);
     let backup = sharding::verify_backup(File::open(fixture.path(BACKUP)).unwrap()).unwrap();
     assert_eq!((backup.cluster, backup.missing), (CLUSTER, vec![]));
 

@@ -1,4 +1,5 @@
-//! Two-phase commit continues from the stores of `8ab20df7`, and from those of `80fbfbd4`, whose yes votes have receipts.
+//! Two-phase commit continues from the stores of `8ab20df7`, and from those of `80fbfbd4` and `02338dec`,
+//! whose yes votes have receipts.
 //!
 //! Node 1 is the coordinator, with the local resource `alice`. Node 2 serves the resource `bob`. The archive also has the
 //! files of both resources.
@@ -198,7 +199,16 @@ fn a_decided_transfer_commits_and_an_undecided_one_aborts() {
 
 #[test]
 fn a_decided_transfer_commits_with_its_stored_receipts() {
-    let (_exclusive, fixture) = Fixture::unpack("80fbfbd4/transactions", |fixture| write(fixture, true));
+    assert_transfers_finish_with_receipts("80fbfbd4/transactions");
+}
+
+#[test]
+fn transfers_of_0_1_4_finish() {
+    assert_transfers_finish_with_receipts("02338dec/transactions");
+}
+
+fn assert_transfers_finish_with_receipts(archive: &str) {
+    let (_exclusive, fixture) = Fixture::unpack(archive, |fixture| write(fixture, true));
     assert!(fixture.store_contains(COORDINATOR, &receipt(-50)));
     assert!(fixture.store_contains(SERVER, &receipt(50)));
     let [alice, bob] = finish_stored_transfers(&fixture);

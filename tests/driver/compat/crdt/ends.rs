@@ -1,4 +1,4 @@
-//! A retired replica returns to the stores of `80fbfbd4`, which have the ends of pruned epochs.
+//! A retired replica returns to the stores of `80fbfbd4` and `02338dec`, which have the ends of pruned epochs.
 //!
 //! Replica 1 added 1 to the cost in each of its runs. Replica 3 received the first two additions, added 1,000 offline, and was
 //! retired. Then replica 1 pruned three times.
@@ -79,7 +79,16 @@ fn write(fixture: &Fixture) {
 
 #[test]
 fn stored_ends_show_a_returning_replica_that_nothing_is_lost() {
-    let (_exclusive, fixture) = Fixture::unpack("80fbfbd4/crdt", write);
+    assert_retired_replica_returns("80fbfbd4/crdt");
+}
+
+#[test]
+fn a_retired_replica_of_0_1_4_returns() {
+    assert_retired_replica_returns("02338dec/crdt-ends");
+}
+
+fn assert_retired_replica_returns(archive: &str) {
+    let (_exclusive, fixture) = Fixture::unpack(archive, write);
     assert_eq!(NODES.map(|node| stored_prunings(&fixture, node)), [PRUNINGS, PRUNINGS, 0]);
     let total: i128 = fixture.client_state();
 

@@ -1,4 +1,4 @@
-//! Two replicas continue from the stores of `0423ce6b`, whose lists are packed.
+//! Two replicas continue from the stores of `0423ce6b` and `02338dec`, whose lists are packed.
 //!
 //! Both had the stops 0 to 39. Then each replica made one change offline:
 //!
@@ -90,7 +90,16 @@ fn assert_stops(replica: &Replica, runs: &[Range<u32>]) {
 
 #[test]
 fn the_offline_changes_of_a_packed_list_merge() {
-    let (_exclusive, fixture) = Fixture::unpack("0423ce6b/crdt", write);
+    assert_packed_changes_merge("0423ce6b/crdt");
+}
+
+#[test]
+fn a_packed_list_of_0_1_4_merges() {
+    assert_packed_changes_merge("02338dec/crdt-packed");
+}
+
+fn assert_packed_changes_merge(archive: &str) {
+    let (_exclusive, fixture) = Fixture::unpack(archive, write);
     let stored = [vec![0..10, 20..40, 100..120], vec![200..220, 30..31, 0..30, 31..40]];
     for (me, runs) in REPLICAS.into_iter().zip(stored) {
         assert_packed(&fixture, me);

@@ -1,4 +1,5 @@
-//! A replicated coordinator continues from the stores of `0423ce6b`, and from those of `80fbfbd4`, which have level 1 and receipts.
+//! A replicated coordinator continues from the stores of `0423ce6b`, and from those of `80fbfbd4` and
+//! `02338dec`, which have level 1 and receipts.
 //!
 //! Three replicas share the resources `alice` and `bob`. Work is stored with the names of its fields. The stores have no
 //! snapshot, because a coordinator writes its first one after about 16 MiB of log.
@@ -124,8 +125,16 @@ fn replicas_commit_decided_transfers_and_abort_the_rest() {
 
 #[test]
 fn replicas_commit_decided_transfers_with_their_receipts() {
-    let (_exclusive, fixture) =
-        Fixture::unpack("80fbfbd4/transactions-replicated", |fixture| write(fixture, true));
+    assert_transfers_finish_with_receipts("80fbfbd4/transactions-replicated");
+}
+
+#[test]
+fn replicas_of_0_1_4_finish_their_transfers() {
+    assert_transfers_finish_with_receipts("02338dec/transactions-replicated");
+}
+
+fn assert_transfers_finish_with_receipts(archive: &str) {
+    let (_exclusive, fixture) = Fixture::unpack(archive, |fixture| write(fixture, true));
     assert!(NODES.iter().all(|node| fixture.store_contains(*node, &receipt(-50))));
     let [alice, bob] = finish_stored_transfers(&fixture);
     assert!(alice.has_received_receipt(-50));
