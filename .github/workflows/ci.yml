@@ -65,7 +65,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        check: [semver, upgrade, package]
+        check: [semver, upgrade --all, package]
     runs-on: ubuntu-latest
     timeout-minutes: 60
     steps:
