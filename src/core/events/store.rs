@@ -11,6 +11,7 @@
 //! Pages that several streams share are kept small, which limits read amplification to about one disk block
 //! per append.
 
+mod digits;
 mod error;
 mod event;
 mod ids;

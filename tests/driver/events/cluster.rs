@@ -82,6 +82,13 @@ fn a_failover_loses_and_repeats_nothing() {
     assert_eq!(others[1].stream_version("a").wait(), Ok(StreamVersion(80)));
 }
 
+/// Sends a position to a JSON parser that has only 64-bit floats, and reads what it returns.
+#[allow(clippy::cast_possible_truncation, reason = "the float is a whole number")]
+fn through_javascript(position: EventPosition) -> EventPosition {
+    let sent = serde_json::to_value(position).unwrap();
+    serde_json::from_value(sent.as_f64().map_or(sent, |rounded| (rounded as u64).into())).unwrap()
+}
+
 #[test]
 fn a_restore_has_all_events_and_refuses_lost_cursors() {
     let (cluster, files) = (Cluster::new(), tempfile::tempdir().unwrap());
@@ -100,6 +107,9 @@ fn a_restore_has_all_events_and_refuses_lost_cursors() {
     let all = fill(&node, 2);
     assert_eq!(take(&mut resumed, 24), all[120..]);
     assert!(all[120].position > lost);
+    for event in &all {
+        assert_eq!(through_javascript(event.position), event.position);
+    }
     let error = EventError::PositionLost { position: lost, retained };
     assert_eq!(node.read_all(lost, 1).wait(), Err(error.clone()));
     assert_eq!(node.subscribe_stream("a", lost).recv_timeout(PATIENCE), Ok(Some(Err(error))));

@@ -4,6 +4,7 @@ use quorate::driver::events::EventNode;
 use quorate::driver::{StartError, StoreError};
 use quorate::events::{Append, EventError, EventPosition, ExpectedVersion, NewEvent, StreamVersion};
 use quorate::id::ClusterId;
+use quorate::wire::Encoding;
 
 use crate::fixture::{Host, PATIENCE, event, patient_node, small_limits, take};
 
@@ -164,4 +165,30 @@ fn a_dropped_handle_leaves_no_task() {
         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
         assert_eq!(runtime.metrics().num_alive_tasks(), before);
     });
+}
+
+#[test]
+fn a_position_is_text_in_json_and_a_number_in_stores() {
+    /// The type as release 0.1.4 declared it.
+    mod old {
+        #[derive(serde::Serialize, serde::Deserialize)]
+        pub(super) struct EventPosition(pub(super) u64);
+    }
+
+    for number in [0, 7, (1 << 60) + 1, u64::MAX] {
+        let (position, old) = (EventPosition(number), old::EventPosition(number));
+        let json = serde_json::to_string(&position).unwrap();
+        assert_eq!(json, format!("\"{number}\""));
+        for json in [json, serde_json::to_string(&old).unwrap()] {
+            assert_eq!(serde_json::from_str::<EventPosition>(&json).unwrap(), position);
+        }
+        for encoding in [Encoding::Postcard, Encoding::SelfDescribing, Encoding::Adaptive] {
+            let stored = encoding.encode(&old).unwrap();
+            assert_eq!(encoding.encode(&position).unwrap(), stored);
+            assert_eq!(Encoding::decode(&stored), Ok(position));
+        }
+    }
+    for invalid in ["-1", "1.5", "1e30", r#""""#, r#""seven""#, r#""18446744073709551616""#] {
+        assert!(serde_json::from_str::<EventPosition>(invalid).is_err(), "{invalid}");
+    }
 }

@@ -12,12 +12,15 @@ use super::EventError;
 use crate::id::id;
 use crate::raft::Index;
 
-id!(
-    /// The place of an event in the order over all streams. A cursor is the position of the last event that its reader has.
-    ///
-    /// Positions begin at 1. After a restore they jump beyond 2^53, so none repeats: in JSON, send them as text.
-    EventPosition(u64), ""
-);
+/// The place of an event in the order over all streams. A cursor is the position of the last event that its reader has.
+///
+/// Positions begin at 1. After a restore they jump beyond 2^53, so that none repeats. JavaScript would round such a number, so in
+/// JSON and other text formats a position is a **string** of digits. It is also read from a number.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[allow(clippy::exhaustive_structs, reason = "a newtype")]
+pub struct EventPosition(#[serde(with = "super::digits")] pub u64);
+
 id!(
     /// The number of events in a stream, and so the place of its last event. Versions have no gaps. After a restore, the
     /// versions of lost events are used again.
@@ -27,6 +30,12 @@ id!(
 impl EventPosition {
     /// Before the first event.
     pub const START: Self = Self(0);
+}
+
+impl fmt::Display for EventPosition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.0)
+    }
 }
 
 impl StreamVersion {
