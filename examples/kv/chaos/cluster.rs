@@ -27,6 +27,10 @@ pub(super) struct Cluster {
     deadline: Instant,
     compact_after_bytes: u64,
     has_planted_bug: bool,
+    /// The program of the older release, if the cluster is going to return to it.
+    rollback_to: Option<PathBuf>,
+    /// The level and the version at which upgraded nodes stay until the rollback.
+    held: Option<[u64; 2]>,
     /// The snapshots that nodes had saved when they were stopped.
     pub(super) compactions: u64,
     /// The snapshots that new nodes received before they voted.
@@ -52,6 +56,11 @@ impl Node {
 
     fn program(&self) -> &Path {
         self.old.as_deref().unwrap_or(Path::new(PROGRAM))
+    }
+
+    /// The level and the version of the state machine, once the cluster has activated both.
+    fn active(&self) -> Option<[u64; 2]> {
+        Some([self.number("level")?, self.number("state_version")?]).filter(|active| !active.contains(&0))
     }
 
     fn number(&self, field: &str) -> Option<u64> {
@@ -107,8 +116,27 @@ impl Cluster {
         if self.nodes.iter().any(|node| node.old.is_some()) {
             return Ok(());
         }
-        let is_raised = |field| self.nodes[seat].number(field) > Some(0);
-        self.wait("the new version", || (is_raised("level") && is_raised("state_version")).then_some(()))
+        self.wait("the new version", || self.nodes[seat].active().map(drop))
+    }
+
+    /// Restarts a killed node with the present program, at the level and the version that the old release has
+    /// activated.
+    pub(super) fn upgrade_on_trial(&mut self, seat: usize) -> Result<(), Verdict> {
+        if self.held.is_none() {
+            let running = &self.nodes[(seat + 1) % SEATS];
+            self.held = Some(self.wait("the old version", || running.active())?);
+        }
+        self.nodes[seat].old = None;
+        self.restart(&[seat])
+    }
+
+    /// Restarts a node with the old program. After the last one, upgrades no longer hold the level.
+    pub(super) fn roll_back(&mut self, seat: usize) -> Result<(), Verdict> {
+        self.nodes[seat].old.clone_from(&self.rollback_to);
+        if self.nodes.iter().all(|node| node.old.is_some()) {
+            self.held = None;
+        }
+        self.restart(&[seat])
     }
 
     /// Deletes the store of a killed node, and replaces the node as an operator would.
@@ -181,8 +209,10 @@ impl Cluster {
     pub(super) fn describe(&self) -> String {
         let Self { compactions, transfers, term, .. } = self;
         let stalls = self.network.stalls();
+        let level = self.nodes[0].number("level").unwrap_or(0);
         format!(
-            "{compactions} compactions, {transfers} snapshots for new nodes, {stalls} stalled connections, {term} terms"
+            "{compactions} compactions, {transfers} snapshots for new nodes, {stalls} stalled connections, {term} terms, \
+             level {level}"
         )
     }
 
@@ -205,6 +235,8 @@ impl Cluster {
             deadline: Instant::now() + Duration::from_secs(options.seconds),
             compact_after_bytes: (options.operations / 2).max(5000),
             has_planted_bug: options.planted_bug,
+            rollback_to: options.old.clone().filter(|_| options.roll_back),
+            held: None,
             compactions: 0,
             transfers: 0,
             term: 0,
@@ -240,8 +272,14 @@ impl Cluster {
             "{command} --id {id} --listen {listen} --client {client} --driver {driver} --compact-after {} --until-stdin-closes",
             self.compact_after_bytes
         );
-        if old.is_none() {
+        // The oldest releases lack this option, but none that a cluster can return to.
+        if old.is_none() || self.rollback_to.is_some() {
             line += &format!(" --advertise {proxy}");
+        }
+        if old.is_none() {
+            if let Some([level, version]) = self.held {
+                line += &format!(" --stay-at-level {level} --stay-at-version {version}");
+            }
             line += if self.has_planted_bug { " --planted-bug-stale-reads" } else { "" };
         }
         let directory = format!("--dir={}", self.directory.join(format!("node-{id}")).display());

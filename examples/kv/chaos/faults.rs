@@ -29,11 +29,14 @@ pub(super) enum Fault {
     Replace,
     Kill(usize),
     Upgrade(usize),
+    /// An upgrade that holds the level and the version of the old release.
+    TrialUpgrade(usize),
+    RollBack(usize),
 }
 
 use Fault::{
     CutLink, CutToLeader, IsolateLeader, Kill, KillAll, KillFollower, KillLeader, PauseLeader, Replace,
-    RestartLeader, StopLeader, Upgrade,
+    RestartLeader, RollBack, StopLeader, TrialUpgrade, Upgrade,
 };
 
 const ROUND: [Fault; 10] = [
@@ -49,10 +52,11 @@ const ROUND: [Fault; 10] = [
     Replace,
 ];
 
-/// The upgrade comes first. In a long run, a quarter of the rounds follows each of its first two steps.
+/// The upgrade comes first, after the rollback if there is one.
+/// In a long run, a quarter of the rounds follows each of its first two steps.
 pub(super) fn plan(options: &Options, random: &mut Random) -> Vec<Fault> {
     let rounds = options.operations.div_ceil(OPERATIONS_PER_ROUND);
-    let mut plan = Vec::new();
+    let mut plan = if options.roll_back { trial_and_rollback(random) } else { Vec::new() };
     for seat in 0..SEATS {
         plan.push(Upgrade(seat));
         let is_mixed = seat + 1 < SEATS;
@@ -69,6 +73,14 @@ pub(super) fn plan(options: &Options, random: &mut Random) -> Vec<Fault> {
         }
     }
     plan
+}
+
+/// The new release suffers each fault before the rollback. So the old release also has to start on a store
+/// that the new one has created, and on snapshots that the new one has saved.
+fn trial_and_rollback(random: &mut Random) -> Vec<Fault> {
+    let mut round: Vec<Fault> = round().collect();
+    round.sort_by_cached_key(|_| random.number());
+    (0..SEATS).map(TrialUpgrade).chain(round).chain((0..SEATS).map(RollBack)).collect()
 }
 
 /// The kinds of faults that a complete run has.
@@ -90,7 +102,8 @@ impl Fault {
             IsolateLeader | CutToLeader | CutLink => "partition",
             StopLeader => "SIGTERM",
             Replace => "replacement",
-            Upgrade(_) => "rolling step",
+            Upgrade(_) | TrialUpgrade(_) => "rolling step",
+            RollBack(_) => "step of a rollback",
         }
     }
 
@@ -104,14 +117,15 @@ impl Fault {
         let leader = cluster.leader(None)?;
         let followers = [1, 2].map(|offset| (leader + offset) % SEATS);
         let seat = match self {
-            Kill(seat) | Upgrade(seat) => seat,
+            Kill(seat) | Upgrade(seat) | TrialUpgrade(seat) | RollBack(seat) => seat,
             KillFollower | CutLink => random.pick(&followers),
             Replace => random.pick(&[0, 1, 2]),
             _ => leader,
         };
         let (inward, outward) = (followers.map(|from| (from, leader)), followers.map(|to| (leader, to)));
         match self {
-            KillLeader | KillFollower | Kill(_) | Upgrade(_) | Replace => cluster.kill(&[seat]),
+            KillLeader | KillFollower | Kill(_) | Replace => cluster.kill(&[seat]),
+            Upgrade(_) | TrialUpgrade(_) | RollBack(_) => cluster.kill(&[seat]),
             RestartLeader => cluster.restart(&[seat])?,
             KillAll => cluster.restart_all()?,
             StopLeader => cluster.stop(seat)?,
@@ -128,6 +142,8 @@ impl Fault {
         match self {
             KillLeader | KillFollower | Kill(_) | StopLeader => cluster.restart(&[seat]),
             Upgrade(_) => cluster.upgrade(seat),
+            TrialUpgrade(_) => cluster.upgrade_on_trial(seat),
+            RollBack(_) => cluster.roll_back(seat),
             Replace => cluster.replace(seat),
             PauseLeader => cluster.signal(seat, "CONT"),
             IsolateLeader | CutToLeader | CutLink => cluster.cut(&[]),

@@ -50,6 +50,9 @@ pub(crate) struct Options {
     /// The absolute path of an older kv, which the cluster is upgraded from. Without it, the upgrade is a rolling restart.
     #[arg(long, value_name = "KV")]
     old: Option<PathBuf>,
+    /// First upgrades the cluster with its level and version held, and rolls it back. The older kv must be 0.1.4 or later.
+    #[arg(long, requires = "old")]
+    roll_back: bool,
     /// The time limit. A run that reaches it is incomplete.
     #[arg(long, default_value_t = 1800, value_parser = value_parser!(u64).range(..=86_400))]
     seconds: u64,
