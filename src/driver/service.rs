@@ -57,6 +57,7 @@ mod router;
 mod session;
 mod setup;
 mod storage;
+pub(super) mod tenancy;
 pub(super) mod transport;
 
 use core::fmt;
@@ -95,7 +96,7 @@ pub use health::Health;
 #[allow(unused_imports, reason = "only sharding sends notes")]
 pub(super) use host::{Admitted, Guard, Notes};
 #[cfg(feature = "sharding")]
-pub(super) use host::{BackupBytes, BudgetRules};
+pub(super) use host::{BackupBytes, BudgetRules, Tenants};
 pub use host::{GroupError, Host};
 pub use members::{Address, Location, Member};
 pub use reply::Reply;

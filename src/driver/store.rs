@@ -2,6 +2,8 @@
 
 pub(super) mod directory;
 pub(super) mod gauge;
+#[cfg(feature = "raft")]
+pub(super) mod label;
 pub(super) mod memory_store;
 #[cfg(feature = "redb")]
 pub(super) mod redb_store;
@@ -9,7 +11,7 @@ pub(super) mod wal_store;
 
 use core::fmt;
 use core::ops::RangeInclusive;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::durable::{ApplyError, DurableState, Identity, Record, RecoverError};
@@ -43,6 +45,12 @@ pub trait Store<V, E>: DurableState<V, E> + Send {
         max_bytes: usize,
         entries: &mut Vec<E>,
     ) -> Result<(), StoreError>;
+
+    /// The directory of the store, if it has one to itself. A service records its `APPLICATION` there, in a
+    /// small file. With `None`, the default, nothing keeps another program from starting on the store.
+    fn directory(&self) -> Option<&Path> {
+        None
+    }
 
     /// The bytes that the store occupies on its volume, if known.
     fn used_bytes(&self) -> Option<u64> {
@@ -234,6 +242,16 @@ pub enum StoreError {
         /// The place where the store had one of its files.
         path: PathBuf,
     },
+    /// The data belongs to a state machine with another `APPLICATION`. It is unchanged.
+    #[non_exhaustive]
+    OtherApplication {
+        /// The file that records the name.
+        path: PathBuf,
+        /// The recorded name.
+        found: String,
+        /// The name of this program's state machine.
+        expected: &'static str,
+    },
 }
 
 /// The advice that ends an error message if the node may have lost records that it acknowledged.
@@ -363,6 +381,12 @@ impl StoreError {
                 f,
                 "{} was moved, deleted or replaced while its store was open. A store that was moved is intact: start \
                  the node on its new path. Stop a node before you move its directory",
+                path.display()
+            ),
+            Self::OtherApplication { path, found, expected } => write!(
+                f,
+                "the data belongs to the application {found:?}, but APPLICATION is {expected:?}: is this the right \
+                 directory? If you have renamed the application, delete {}",
                 path.display()
             ),
         }

@@ -121,7 +121,11 @@ pub trait StateMachine: Default {
     /// After a switch from postcard, old values remain postcard. So change no type until every node has replaced them by a snapshot.
     const ENCODING: Encoding = Encoding::Postcard;
 
-    /// A name for backups. An application refuses to restore a backup with another name, unless that name is empty.
+    /// The name of this state machine. Backups and data directories record it, and a program refuses to start on, restore or recover
+    /// data with another name. Data without a name is accepted, and a directory gets the name at its next start.
+    ///
+    /// To change the name, stop each node in turn and delete the file `quorate.application` in its directory. A host of many groups
+    /// has `quorate.application.N` for group N. Older backups keep the old name.
     const APPLICATION: &'static str = "";
 
     /// Applies the committed command at `index` of the log.

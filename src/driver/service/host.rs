@@ -32,6 +32,7 @@ use super::hosted::{Hosted, Share};
 use super::launch::Site;
 use super::node::SharedNode;
 use super::router::State;
+use super::tenancy::{Tenancy, group_label};
 use super::transport::check_limits;
 use super::{Node, Served, Service, Setup};
 use crate::config::ConfigError;
@@ -139,8 +140,19 @@ struct Owner {
     prototype: Option<Mutex<Box<dyn Any + Send>>>,
 }
 
+/// Who checks that the groups in the store belong to this program (see `tenancy.rs`).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::driver) enum Tenants {
+    /// The host does, whenever it starts a group.
+    PerGroup,
+    /// A node of shards does, once for the whole directory.
+    #[cfg_attr(not(feature = "sharding"), allow(dead_code, reason = "for nodes of shards"))]
+    WholeDirectory,
+}
+
 /// The state that the handles and the disk thread share.
 struct Core {
+    tenants: Tenants,
     site: Site,
     limits: Limits,
     budget: Budget,
@@ -183,7 +195,8 @@ impl Setup {
     }
 
     fn launch_host(self, directory: &Path) -> Result<Host, StartError> {
-        self.start_host_after(directory, BudgetRules::default(), || Ok(())).map(|(host, ())| host)
+        self.start_host_after(directory, BudgetRules::default(), Tenants::PerGroup, || Ok(()))
+            .map(|(host, ())| host)
     }
 
     /// Starts a host, and calls `prepare` once the store is locked but before any task runs.
@@ -191,12 +204,13 @@ impl Setup {
         self,
         directory: &Path,
         rules: BudgetRules,
+        tenants: Tenants,
         prepare: impl FnOnce() -> Result<T, StartError>,
     ) -> Result<(Host, T), StartError> {
         self.validate_host().map_err(StartError::Options)?;
         let store = GroupStore::open(directory, self.options.identity).map_err(StartError::Store)?;
         let prepared = prepare()?;
-        Ok((Host::launch(self, store, rules)?, prepared))
+        Ok((Host::launch(self, store, rules, tenants)?, prepared))
     }
 
     /// Validates the setup without its list of voters. For a host, that list names all hosts of the cluster,
@@ -212,7 +226,12 @@ impl Setup {
 }
 
 impl Host {
-    fn launch(mut setup: Setup, store: GroupStore, rules: BudgetRules) -> Result<Self, StartError> {
+    fn launch(
+        mut setup: Setup,
+        store: GroupStore,
+        rules: BudgetRules,
+        tenants: Tenants,
+    ) -> Result<Self, StartError> {
         let prototype = setup.prototype.take();
         let (config, mut options, nodes) = setup.listen()?;
         let me = options.identity.node;
@@ -221,6 +240,7 @@ impl Host {
             .map_err(StartError::Options)?;
         let guarded = Guarded::default();
         let core = Arc::new(Core {
+            tenants,
             site: Site::new(&options, nodes, true),
             limits: options.limits.clone(),
             budget: Budget::new(rules, config.raft.max_command_bytes),
@@ -296,17 +316,29 @@ impl Host {
     /// # Errors
     /// [`GroupError::Stopped`].
     pub fn remove_group(&self, group: GroupId) -> Result<(), GroupError> {
-        self.ask(|caller| Order::Change(GroupBatch::remove(group), caller))
+        self.ask(|caller| Order::Change(GroupBatch::remove(group), caller))?;
+        if self.0.core.tenants == Tenants::WholeDirectory {
+            return Ok(());
+        }
+        self.ask(|mut caller| {
+            Order::Start(Box::new(move |store| {
+                if let Ok(label) = store.directory().and_then(|directory| group_label(directory, group)) {
+                    label.remove();
+                }
+                caller.answer(Ok(()));
+            }))
+        })
     }
 
     /// Recovers a group and runs it, until its last `Service` is dropped or shut down. It may then be started again.
     ///
     /// The state begins as that of [`Setup::with_state`] if that is an `S`, and otherwise as the default.
     ///
-    /// The store does not record `S`. A wrong one halts the group only if it cannot decode the data, so derive it from the id.
+    /// Each group records the [name](crate::replicated::StateMachine::APPLICATION) of its `S`, and refuses another one. So give each
+    /// state machine of a host its own name.
     ///
     /// # Errors
-    /// [`GroupError`]: the group does not exist here, runs already, or cannot be recovered.
+    /// [`GroupError`]: the group does not exist here, runs already, has another name, or cannot be recovered.
     pub fn start<S: Served>(&self, group: GroupId) -> Result<Service<S>, GroupError> {
         let prototype = self.0.prototype.as_ref().and_then(|any| lock(any).downcast_ref().map(S::empty));
         self.start_with(group, self.config().clone(), prototype.unwrap_or_default())
@@ -478,10 +510,15 @@ impl Core {
         prototype: Box<dyn AnyState>,
     ) -> Result<Started, GroupError> {
         let stored = self.stored(store, group, &mut config.raft)?;
+        let application = prototype.constants().name;
+        let check = || Tenancy::check_group(store.directory()?, group, application);
+        let tenancy =
+            (self.tenants == Tenants::PerGroup).then(check).transpose().map_err(StartError::Store)?;
         let shared = Shared::new(&self.network, &self.loop_handle, Arc::clone(&self.disk), &self.limits);
         let running =
             Running::new(Arc::clone(&shared), Share { turns: Arc::clone(&self.turns), ..Share::default() });
         let (hosted, router) = self.site.recover(config, prototype, &stored, Arc::clone(&running.space))?;
+        tenancy.as_ref().map_or(Ok(()), Tenancy::record).map_err(StartError::Store)?;
         router.state.group.get_or_init(|| group);
         let hosted = hosted.sharing(Arc::clone(&running.share));
         let state = Arc::clone(&router.state);

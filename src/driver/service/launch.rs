@@ -9,6 +9,7 @@ use super::members::View;
 use super::node::SharedNode;
 use super::router::Router;
 use super::storage::ReplicaStore;
+use super::tenancy::Tenancy;
 use super::transport::fit_window;
 use super::{Event, Location, Node, Served, Service, Setup};
 use crate::config::ConfigError;
@@ -46,7 +47,12 @@ impl Setup {
     }
 
     pub(super) fn launch(self, store: ReplicaStore, empty: EmptyState) -> Result<SharedNode, StartError> {
-        self.launch_prepared(store, empty, &mut |_| Ok(()))
+        let application = empty(&self).map_err(StartError::Options)?.constants().name;
+        let tenancy = store.directory().map(|directory| Tenancy::check(directory, application));
+        let tenancy = tenancy.transpose().map_err(StartError::Store)?;
+        self.launch_prepared(store, empty, &mut |_| {
+            tenancy.as_ref().map_or(Ok(()), Tenancy::record).map_err(StartError::Store)
+        })
     }
 
     /// Recovers the replica and starts it. `prepare` is called on it before its first step.

@@ -155,6 +155,10 @@ impl Store<Cell, Entry<Operation>> for ReplicaStore {
         self.store.load(log, range, max_bytes, entries)
     }
 
+    fn directory(&self) -> Option<&Path> {
+        self.store.directory()
+    }
+
     fn used_bytes(&self) -> Option<u64> {
         self.store.used_bytes()
     }

@@ -9,6 +9,7 @@ use super::backup_file::{self, Reader, Writer, add_claims, check_application};
 use super::saved::LayoutFile;
 use super::{RecoveryError, Setup, ShardBackup, Sharded};
 use crate::driver::runtime::files;
+use crate::driver::service::tenancy::Tenancy;
 use crate::driver::service::{BackupError, RecoveryPlan, RecoverySource, SourceVerdict};
 use crate::driver::store::StoreError;
 use crate::driver::store::wal_store::{DamagedPart, Flaw, Inspection, Remains};
@@ -191,7 +192,7 @@ impl Setup {
     }
 
     /// Opens the stores in `directories`, and checks that they belong to the same cluster and have the
-    /// partitioning of `S`.
+    /// name and the partitioning of `S`.
     fn open_stores<S: Sharded>(&self, directories: &[PathBuf]) -> Result<Stores, RecoveryError> {
         let mut opened = Vec::new();
         let mut layout = Layout::default();
@@ -199,6 +200,7 @@ impl Setup {
         let mut identity = None;
         for directory in directories {
             let (store, inspection) = Remains::of_host(directory).map_err(BackupError::Store)?;
+            Tenancy::check(directory, S::APPLICATION).map_err(BackupError::Store)?;
             let owner = inspection.identity;
             let saved = match LayoutFile::open(directory).and_then(|file| file.read()) {
                 // The file `layout` is corrupt or missing. The store may still hold the last copy of a shard,

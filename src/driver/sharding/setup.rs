@@ -19,7 +19,8 @@ use crate::driver::adapter::own_address::network_methods;
 use crate::driver::event_loop::error::{NodeError, StartError};
 use crate::driver::runtime::monitor::{Monitor, block_for};
 use crate::driver::runtime::{Executor, OnDrop, Runtime, Tasks, catching, random};
-use crate::driver::service::{self, BudgetRules, Location};
+use crate::driver::service::tenancy::Tenancy;
+use crate::driver::service::{self, BudgetRules, Location, Tenants};
 use crate::driver::store::StoreError;
 use crate::driver::store::wal_store::GroupStore;
 use crate::id::{ClusterId, NodeId};
@@ -175,13 +176,17 @@ impl Setup {
             let service = host.start_with(group, host.config().clone(), Group::new(prototype.empty()))?;
             Ok(Arc::new(Typed { service, host: host.clone(), prototype: Mutex::new(prototype.empty()) }))
         });
-        Ok(Node(Arc::new(self.launch(directory.as_ref(), S::PARTITIONING, starter, empty)?), PhantomData))
+        Ok(Node(
+            Arc::new(self.launch(directory.as_ref(), S::PARTITIONING, S::APPLICATION, starter, empty)?),
+            PhantomData,
+        ))
     }
 
     fn launch(
         self,
         directory: &Path,
         partitioning: Partitioning,
+        application: &'static str,
         starter: Starter,
         prototype: Box<dyn Any + Send>,
     ) -> Result<Running, StartError> {
@@ -196,12 +201,15 @@ impl Setup {
         let rules = BudgetRules { max_bytes: max_node_bytes, exempt: Some(MAP) };
         // Check the saved layout before the host starts its tasks, so that there is nothing to shut down if
         // the check fails.
-        let (host, (file, saved)) = service.start_host_after(directory, rules, || {
-            let file = LayoutFile::open(directory).map_err(StartError::Store)?;
-            let saved = file.read().map_err(StartError::Store)?;
-            saved.check(me, partitioning, is_lonely).map_err(StartError::Options)?;
-            Ok((file, saved))
-        })?;
+        let (host, (file, saved)) =
+            service.start_host_after(directory, rules, Tenants::WholeDirectory, || {
+                let tenancy = Tenancy::check(directory, application).map_err(StartError::Store)?;
+                let file = LayoutFile::open(directory).map_err(StartError::Store)?;
+                let saved = file.read().map_err(StartError::Store)?;
+                saved.check(me, partitioning, is_lonely).map_err(StartError::Options)?;
+                tenancy.record().map_err(StartError::Store)?;
+                Ok((file, saved))
+            })?;
         let fail = |error| {
             abandon(&host, &runtime);
             error

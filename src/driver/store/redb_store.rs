@@ -12,6 +12,7 @@ mod staged;
 use core::marker::PhantomData;
 use core::ops::RangeInclusive;
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, Table, TableDefinition, WriteTransaction};
@@ -341,6 +342,10 @@ where
             left = fits.unwrap_or(0);
             true
         })
+    }
+
+    fn directory(&self) -> Option<&Path> {
+        Some(self.directory.path())
     }
 
     fn used_bytes(&self) -> Option<u64> {

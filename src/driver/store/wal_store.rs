@@ -104,6 +104,8 @@ pub use self::inspection::{DamagedPart, Flaw, Inspection, StoredReplica};
 pub(super) use self::migration::open_tables;
 pub use self::reader::StoreReader;
 pub(super) use self::view::GroupView;
+#[cfg(feature = "raft")]
+pub(super) use self::volume::is_full;
 pub(in crate::driver) use self::volume::{is_out_of_descriptors, shortage_pauses};
 
 /// The format version of the directory. The formats 1 and 2 are those of `RedbStore`.
@@ -437,6 +439,10 @@ impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> Store<V, 
             return Ok(());
         }
         self.view().load(log, range, max_bytes, entries)
+    }
+
+    fn directory(&self) -> Option<&Path> {
+        self.wal.volume.directory()
     }
 
     fn used_bytes(&self) -> Option<u64> {

@@ -6,6 +6,7 @@ mod embedded;
 mod feed;
 mod groups;
 mod health;
+mod tenancy;
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;

@@ -43,7 +43,7 @@ impl Setup {
     pub(in crate::driver::service) fn plan_sources(
         &self,
         empty: Option<EmptyState>,
-        application: &str,
+        application: &'static str,
         chosen: &Path,
         others: &[&Path],
     ) -> Result<RecoveryPlan, BackupError> {
@@ -57,7 +57,7 @@ struct Reader<'a> {
     /// Creates the empty state into which we replay a store. `None` for a state on disk, whose log we only
     /// inspect.
     empty: Option<EmptyState>,
-    application: &'a str,
+    application: &'static str,
     unix_time: Duration,
 }
 
@@ -107,7 +107,7 @@ impl Reader<'_> {
                 }
                 (salvaged.restored.source, salvaged.restored.last)
             }
-            None => read_survivor(path)?,
+            None => read_survivor(path, self.application)?,
         };
         let changed = Remains::open(path).ok().and_then(|store| store.unchanged_since());
         source.cluster = Some(owner.cluster);

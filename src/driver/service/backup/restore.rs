@@ -11,6 +11,7 @@ use crate::driver::runtime::{files, random};
 use crate::driver::service::disk::refuse_database;
 use crate::driver::service::erased::Erased;
 use crate::driver::service::launch::EmptyState;
+use crate::driver::service::tenancy::Tenancy;
 use crate::driver::service::{Progress, Restored, Served, Setup, Stage};
 use crate::driver::store::directory::{create_directory, open_directory};
 use crate::driver::store::wal_store::{Remains, StoreReader, WalStore};
@@ -18,6 +19,7 @@ use crate::driver::store::{Store, StoreError};
 use crate::durable::{DurableState, Image, Record};
 #[cfg(doc)]
 use crate::id::ClusterId;
+use crate::internal::replicated::Hooks;
 use crate::raft::{Cell, Entry, StoreId};
 use crate::replicated::backup::{NewCluster, Restoration, RestorationStep};
 use crate::replicated::{Halt, Member, Operation};
@@ -164,8 +166,9 @@ impl Setup {
                 BackupInfo::verify_all(&mut file)?;
                 file.rewind()?;
             }
+            let application = empty.constants().name;
             let restoration = Restoration::from_backup(cluster, empty, length);
-            let mut write = self.new_store(directory, file.private_permissions()?);
+            let mut write = self.new_store(directory, file.private_permissions()?, application);
             carry_out(restoration, &mut file, &mut write, progress)
         });
         restored.map_err(|error| error.at(path))
@@ -240,12 +243,14 @@ impl Setup {
         progress: Reporter<'_>,
     ) -> Result<Restored, BackupError> {
         let (cluster, empty) = self.new_cluster(&Image::default(), empty)?;
+        let application = empty.constants().name;
+        Tenancy::check(survivor, application).map_err(BackupError::Store)?;
         let restoration = Restoration::from_survivor(cluster, empty, store)?;
         let Some(directory) = directory else {
             return carry_out(restoration, &mut std::io::empty(), &mut |_| Ok(()), progress);
         };
         let old = open_directory(survivor, HEAD).map_err(BackupError::Store)?;
-        let mut write = self.new_store(directory, old.permissions());
+        let mut write = self.new_store(directory, old.permissions(), application);
         carry_out(restoration, &mut std::io::empty(), &mut write, progress)
     }
 
@@ -265,11 +270,13 @@ impl Setup {
         Ok((cluster, Erased::new(state, self.options.runtime.clone())))
     }
 
-    /// Returns a function that writes records to a store in `directory`. Its first call creates the store.
+    /// Returns a function that writes records to a store in `directory`. Its first call creates the store,
+    /// and records the name of the `application`.
     fn new_store(
         &self,
         directory: &Path,
         permissions: Option<Permissions>,
+        application: &'static str,
     ) -> impl FnMut(&[Record<Cell, Stored>]) -> Result<(), StoreError> {
         let mut created = None::<WalStore<Cell, Stored>>;
         move |records| {
@@ -278,7 +285,7 @@ impl Setup {
             }
             WalStore::create_in(create_directory(directory, permissions)?, self.options.identity, records)?;
             created = Some(WalStore::open(directory, self.options.identity)?);
-            Ok(())
+            Tenancy::check(directory, application)?.record()
         }
     }
 }

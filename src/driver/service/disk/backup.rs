@@ -15,6 +15,7 @@ use crate::driver::runtime::directory::{HEAD, Permissions};
 use crate::driver::runtime::{files, lock, random, tree};
 use crate::driver::service::backup::{BUFFER_BYTES, Reporter, read_some};
 use crate::driver::service::node::Node;
+use crate::driver::service::tenancy::Tenancy;
 use crate::driver::service::{BackupError, BackupInfo, Progress, RecoveryPlan, Restored, Setup, Stage};
 use crate::driver::store::directory::{create_directory, open_directory};
 use crate::driver::store::wal_store::{StoreReader, WalStore};
@@ -136,15 +137,20 @@ impl Setup {
 /// The identity of the stopped node in `directory`, and the position of its last log entry.
 pub(in crate::driver::service) fn read_survivor(
     directory: &Path,
+    application: &'static str,
 ) -> Result<(Identity, Position), BackupError> {
-    Ok(last_entry(&open_survivor(directory)?)?)
+    Ok(last_entry(&open_survivor(directory, application)?)?)
 }
 
-fn open_survivor(directory: &Path) -> Result<StoreReader<Cell, Stored>, BackupError> {
+fn open_survivor(
+    directory: &Path,
+    application: &'static str,
+) -> Result<StoreReader<Cell, Stored>, BackupError> {
     let store = StoreReader::open(directory).map_err(BackupError::Store)?;
     if !tree::exists(&directory.join(HOME)) {
         return Err(BackupError::Setup(lacks_database(directory)));
     }
+    Tenancy::check(directory, application).map_err(BackupError::Store)?;
     // A stopping node closes its Raft store before the database has finished its last batch, so check the
     // database's lock as well. Copying files that still change would give a torn copy.
     if Home::is_locked(directory) {
@@ -201,20 +207,22 @@ impl<'a> Target<'a> {
     }
 
     fn recover(mut self, cluster: NewCluster, survivor: &'a Path) -> Result<Restored, BackupError> {
-        let store = open_survivor(survivor)?;
+        let store = open_survivor(survivor, self.kind.application())?;
         self.permissions = open_directory(survivor, HEAD).map_err(BackupError::Store)?.permissions();
         self.survivor = Some(survivor);
         let restored = Rebuild::new(cluster, &mut self).recover(&store);
         self.close(restored)
     }
 
-    /// Closes the database. On success, gives its files the same owner as the store. On failure, deletes
-    /// both, so that the call can be retried.
+    /// Closes the database. On success, gives its files the same owner as the store, and records the name of the
+    /// application. On failure, deletes both, so that the call can be retried.
     fn close(mut self, result: Result<Restored, BackupError>) -> Result<Restored, BackupError> {
         self.state = None;
         let home = self.directory.join(HOME);
         if result.is_ok() {
             tree::adopt_owner(&home, &self.directory.join(HEAD))?;
+            let tenancy = Tenancy::check(self.directory, self.kind.application());
+            tenancy.and_then(|tenancy| tenancy.record()).map_err(BackupError::Store)?;
         } else if self.store.take().is_some_and(|store| store.delete().is_ok()) {
             // We create a store only in an empty directory, so everything here is ours to delete. Ignore a
             // failure to do so, because the original error is the one to report.

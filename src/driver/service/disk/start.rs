@@ -14,6 +14,7 @@ use crate::driver::runtime::monitor::block_on;
 use crate::driver::runtime::tree;
 use crate::driver::service::node::SharedNode;
 use crate::driver::service::storage::name_damage;
+use crate::driver::service::tenancy::Tenancy;
 use crate::driver::service::{Service, Setup};
 use crate::driver::store::StoreError;
 use crate::durable::DurableState;
@@ -56,6 +57,8 @@ impl Setup {
         if !tree::exists(&directory.join(HOME)) && has_entries().map_err(explain)? {
             return Err(StartError::Options(lacks_database(directory)));
         }
+        // Check the name before the database is opened, because opening it may already change it.
+        let tenancy = Tenancy::check(directory, kind.application()).map_err(StartError::Store)?;
         let home = Home::lock(directory)?;
         let home =
             home.ok_or_else(|| StartError::Store(StoreError::Locked { path: directory.join(HOME) }))?;
@@ -64,7 +67,8 @@ impl Setup {
 
         let workers = Workers::start(identity.node, state, stamp.as_deref())?;
         let launched = self.launch_prepared(store, Self::erased_state::<Echo>, &mut |hosted| {
-            hosted.attach(&workers, stamp.as_deref()).map_err(|halt| StartError::State(Arc::new(halt)))
+            hosted.attach(&workers, stamp.as_deref()).map_err(|halt| StartError::State(Arc::new(halt)))?;
+            tenancy.record().map_err(StartError::Store)
         });
         if launched.is_err() {
             // Wait until the database is closed and unlocked, because the caller may try to start again

@@ -2,6 +2,7 @@
 //! log.
 
 use core::ops::RangeInclusive;
+use std::path::Path;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -99,6 +100,10 @@ impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> Store<V, 
         entries: &mut Vec<E>,
     ) -> Result<(), StoreError> {
         self.store().load(log, range, max_bytes, entries)
+    }
+
+    fn directory(&self) -> Option<&Path> {
+        self.store().directory()
     }
 
     fn used_bytes(&self) -> Option<u64> {

@@ -28,7 +28,7 @@ use super::volume::{Directory, Volume};
 use super::writing::Batch;
 use super::{Format, Sizes, Wal, failed, installation};
 use crate::driver::runtime::directory::{DATABASE, HEAD};
-use crate::driver::store::directory::{create_directory, open_directory};
+use crate::driver::store::directory::{check_claim, create_directory, open_directory};
 use crate::driver::store::{ScrubStep, StoreError};
 use crate::durable::{Identity, Record};
 use crate::id::GroupId;
@@ -322,6 +322,12 @@ impl GroupStore {
         limit: usize,
     ) -> Result<Vec<(ScrubStep, Option<GroupId>)>, StoreError> {
         self.wal.check_files(limit)
+    }
+
+    /// The directory of the store. Fails if that path no longer leads to this store.
+    pub(in crate::driver) fn directory(&self) -> Result<&Path, StoreError> {
+        self.wal.claim.as_ref().map_or(Ok(()), check_claim)?;
+        Ok(self.wal.volume.path())
     }
 
     /// A read-only view of the cells and logs of `group`, or `None` if that group is not live.

@@ -44,6 +44,11 @@ pub(super) trait Volume: Send + Sync {
     /// free.
     fn pause(&self, time: Duration);
 
+    /// The path, if it can be opened without this volume. That of a unit test cannot.
+    fn directory(&self) -> Option<&Path> {
+        None
+    }
+
     /// Stops all programs from renaming, replacing or deleting the file until the result is dropped. Only
     /// Windows supports this.
     fn hold(&self, _name: &str) -> io::Result<Hold> {
@@ -103,6 +108,10 @@ impl Volume for Directory {
 
     fn path(&self) -> &Path {
         self.handle.path()
+    }
+
+    fn directory(&self) -> Option<&Path> {
+        Some(self.path())
     }
 
     fn list(&self) -> io::Result<BTreeMap<String, u64>> {
@@ -201,7 +210,7 @@ fn report_deletion(directory: &DirectoryHandle, name: &str, result: io::Result<(
 }
 
 /// Whether `error` reports a lack of space.
-pub(super) fn is_full(error: &io::Error) -> bool {
+pub(in crate::driver) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
