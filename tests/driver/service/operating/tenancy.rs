@@ -5,6 +5,7 @@ use std::fmt::Debug;
 use std::fs;
 use std::path::Path;
 
+use quorate::driver::running::RunningNode;
 use quorate::driver::service::{BackupError, Batch, DiskStateMachine, Fallible, GroupError, Service, Setup};
 use quorate::driver::{RedbStore, StartError, StoreError, WalStore};
 use quorate::id::{GroupId, NodeId};
@@ -60,6 +61,11 @@ fn patient(mut setup: Setup) -> Setup {
     setup
 }
 
+fn stop(node: &impl RunningNode) {
+    node.shutdown();
+    node.join().unwrap();
+}
+
 /// Creates a store whose sum is 7.
 fn create<const NAME: usize>(directory: &Path) -> Service<Sum<NAME>> {
     setup().create(directory).unwrap();
@@ -72,7 +78,7 @@ fn create<const NAME: usize>(directory: &Path) -> Service<Sum<NAME>> {
 fn assert_has_the_sum<const NAME: usize>(started: Result<Service<Sum<NAME>>, impl Debug>) {
     let node = started.unwrap();
     assert_eq!(node.read(()).wait(), Ok(7));
-    node.close().unwrap();
+    stop(&node);
 }
 
 #[track_caller]
@@ -100,7 +106,7 @@ fn assert_recovery_refused<T>(recovered: Result<T, BackupError>) {
 fn a_program_refuses_the_directory_of_another() {
     let root = tempdir().unwrap();
     let data = root.path();
-    create::<1>(data).close().unwrap();
+    stop(&create::<1>(data));
     let identity = setup().options.identity;
 
     assert_start_refused(setup().start::<Prices>(data));
@@ -113,15 +119,15 @@ fn a_program_refuses_the_directory_of_another() {
 #[test]
 fn open_refuses_the_directory_of_another_program() {
     let data = tempdir().unwrap();
-    Service::<Stock>::open(&data).unwrap().close().unwrap();
+    stop(&Service::<Stock>::open(&data).unwrap());
     assert_start_refused(Service::<Prices>::open(&data));
-    Service::<Stock>::open(&data).unwrap().close().unwrap();
+    stop(&Service::<Stock>::open(&data).unwrap());
 }
 
 #[test]
 fn a_directory_without_a_name_gets_the_first_one() {
     let data = tempdir().unwrap();
-    create::<0>(data.path()).close().unwrap();
+    stop(&create::<0>(data.path()));
     assert_has_the_sum(setup().start::<Stock>(&data));
     assert_start_refused(setup().start::<Prices>(&data));
 }
@@ -130,7 +136,7 @@ fn a_directory_without_a_name_gets_the_first_one() {
 fn the_refusal_names_the_file_to_delete_for_a_new_name() {
     let data = tempdir().unwrap();
     let label = data.path().join(LABEL);
-    create::<1>(data.path()).close().unwrap();
+    stop(&create::<1>(data.path()));
     let message = setup().start::<Prices>(&data).unwrap_err().to_string();
     for part in [r#""stock""#, r#"APPLICATION is "prices""#, &format!("delete {}", label.display())] {
         assert!(message.contains(part), "{message}");
@@ -143,7 +149,7 @@ fn the_refusal_names_the_file_to_delete_for_a_new_name() {
 fn a_corrupt_name_is_recorded_again() {
     let data = tempdir().unwrap();
     let label = data.path().join(LABEL);
-    create::<1>(data.path()).close().unwrap();
+    stop(&create::<1>(data.path()));
     let mut bytes = fs::read(&label).unwrap();
     bytes[4] ^= 1;
     fs::write(label, bytes).unwrap();
@@ -158,7 +164,7 @@ fn restores_and_recoveries_check_and_record_the_name() {
         ["data", "backup", "restored", "recovered"].map(|name| root.path().join(name));
     let node = create::<1>(&data);
     node.backup(&backup, |_, _| {}).unwrap();
-    node.close().unwrap();
+    stop(&node);
 
     assert_recovery_refused(successor().plan_recovery::<Prices>(&data, &[&backup]));
     assert_recovery_refused(successor().recover::<Prices>(&data, &recovered, |_, _| {}));
@@ -184,8 +190,7 @@ fn each_group_of_a_host_has_its_own_name() {
     }
     host.start::<Stock>(stock).unwrap().write(7).wait().unwrap();
     host.start::<Prices>(prices).unwrap().write(7).wait().unwrap();
-    host.shutdown();
-    host.join().unwrap();
+    stop(&host);
 
     let host = setup().start_host(&data).unwrap();
     let Err(GroupError::Start(refusal)) = host.start::<Prices>(stock) else {
@@ -198,8 +203,7 @@ fn each_group_of_a_host_has_its_own_name() {
     host.remove_group(stock).unwrap();
     let exists = |group: GroupId| data.path().join(format!("{LABEL}.{}", group.0)).exists();
     assert_eq!([stock, prices].map(exists), [false, true]);
-    host.shutdown();
-    host.join().unwrap();
+    stop(&host);
 }
 
 /// A database that has only its stamp. It fails to open if its option is true.
@@ -252,7 +256,7 @@ fn a_state_on_disk_is_refused_before_its_database_opens() {
     let node = setup().start_on_disk::<Database<1>>(&data, false).unwrap();
     node.write(()).wait().unwrap();
     node.backup(&backup, |_, _| {}).unwrap();
-    node.close().unwrap();
+    stop(&node);
 
     assert_start_refused(setup().start_on_disk::<Database<2>>(&data, true));
     assert_recovery_refused(successor().plan_recovery_on_disk::<Database<2>>(&data, &[&backup]));
@@ -262,7 +266,7 @@ fn a_state_on_disk_is_refused_before_its_database_opens() {
     _ = successor().recover_on_disk::<Database<1>>(&data, &recovered, false, |_, _| {}).unwrap();
     for directory in [restored, recovered] {
         assert_start_refused(successor().start_on_disk::<Database<2>>(&directory, false));
-        successor().start_on_disk::<Database<1>>(&directory, false).unwrap().close().unwrap();
+        stop(&successor().start_on_disk::<Database<1>>(&directory, false).unwrap());
     }
 }
 
@@ -303,7 +307,7 @@ mod shards {
         setup().create(host.data()).unwrap();
         let node = setup().start::<Stock>(host.data()).unwrap();
         node.ready().wait().unwrap();
-        node.close().unwrap();
+        stop(&node);
 
         assert_start_refused(setup().start::<Prices>(host.data()));
         let salvaged = setup().salvage::<Prices>(&[host.data()], host.path("backup"));
@@ -315,9 +319,8 @@ mod shards {
             panic!("a plain host has started a group of the shards")
         };
         assert_start_refused::<()>(Err(refusal));
-        plain.shutdown();
-        plain.join().unwrap();
+        stop(&plain);
 
-        setup().start::<Stock>(host.data()).unwrap().close().unwrap();
+        stop(&setup().start::<Stock>(host.data()).unwrap());
     }
 }
