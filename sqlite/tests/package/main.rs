@@ -10,5 +10,6 @@ mod migrations;
 mod nodes;
 mod queries;
 mod random;
+mod released_digests;
 #[cfg(target_os = "linux")]
 mod temporary_files;

@@ -24,19 +24,45 @@ fn a_released_directory_and_backup_continue() {
 
 #[test]
 fn a_directory_and_backup_of_the_package_continue() {
-    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/compat/c714d7c1/sqlite.tar.gz");
+    continue_from_the_directory_and_the_backup(&unpacked("c714d7c1"));
+}
+
+#[test]
+fn a_directory_and_backup_of_0_1_4_continue() {
+    continue_from_the_directory_and_the_backup(&unpacked("02338dec"));
+}
+
+#[test]
+fn the_database_of_0_1_4_opens_whole() {
+    let cluster = unpacked("02338dec");
+    let (mut bank, pool, stamp) = Bank::open(&cluster.state(4, "1"), &()).unwrap();
+    assert!(stamp.is_some());
+    let read =
+        |query| pool.connection().unwrap().query_row(query, [], |row| row.get::<_, String>(0)).unwrap();
+    assert_eq!(read("SELECT group_concat(name || ' ' || balance) FROM account"), "bank -100,ada 70,bob 30");
+    assert_eq!(
+        read("SELECT group_concat(concat_ws(' ', id, sender, receiver, amount, memo)) FROM transfer"),
+        "1 bank ada 100 salary,2 ada bob 30 rent"
+    );
+    assert_eq!(read("SELECT text FROM quorate_migration"), MIGRATIONS[0]);
+    assert_eq!(bank.digest().unwrap(), Some(15_760_466_023_845_166_159));
+}
+
+/// A cluster without running nodes, with the directory and the backup that the commit `release` wrote.
+fn unpacked(release: &str) -> Cluster {
+    let archive = format!("{}/../../tests/compat/{release}/sqlite.tar.gz", env!("CARGO_MANIFEST_DIR"));
     // Only that commit may write the archive: see `tests/driver/compat/fixture.rs`.
-    if !Path::new(archive).exists() && std::env::var_os("QUORATE_BLESS").is_some_and(|it| it == "c714d7c1") {
-        write_archive(archive);
+    if !Path::new(&archive).exists() && std::env::var_os("QUORATE_BLESS").is_some_and(|it| it == release) {
+        write_archive(&archive);
     }
     let cluster = Cluster::without_nodes();
-    unpack("c714d7c1", "sqlite", cluster.root.path()).unwrap();
+    unpack(release, "sqlite", cluster.root.path()).unwrap();
     let wal = std::fs::read(cluster.state(4, "1").join("bank.db-wal")).unwrap();
     assert!(
         String::from_utf8_lossy(&wal).contains("quorate_migration"),
         "the archive has the package's tables"
     );
-    continue_from_the_directory_and_the_backup(&cluster);
+    cluster
 }
 
 fn write_archive(archive: &str) {
@@ -45,6 +71,12 @@ fn write_archive(archive: &str) {
     cluster.operate(&["init"], 4).unwrap();
     cluster.start_node(4);
     assert_eq!(cluster.balance(4, "bank"), 0);
+    // The digest begins with the migration, so that must run before the transfers.
+    let has_migrated = || {
+        let database = rusqlite::Connection::open(cluster.state(4, "1").join("bank.db")).ok()?;
+        database.query_row("SELECT 1 FROM quorate_migration", [], |_| Ok(())).ok()
+    };
+    cluster.processes.wait("the migration", has_migrated).unwrap();
     for transfer in ["transfer bank ada 100 salary", "transfer ada bob 30 rent"] {
         let is_done = || send(cluster.client_port(4), transfer).starts_with("ok").then_some(());
         cluster.processes.wait("a transfer", is_done).unwrap();
