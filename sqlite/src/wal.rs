@@ -4,15 +4,17 @@
 //! A checkpoint fsyncs both files, and the next batch has to wait for it. By default SQLite checkpoints every
 //! 1,000 pages, which is every sixteenth batch if each changes 64 scattered rows. We let the interval grow
 //! with the database instead. Fewer writes then have to wait, though each waits longer, and a page that
-//! changes often is copied only once.
+//! changes often is copied only once. To shorten that wait, another thread fsyncs the WAL as it grows, so that
+//! the checkpoint has little more than the database file left to fsync.
 //!
 //! SQLite can start the WAL afresh only while no query is reading from it. With overlapping queries that
 //! never happens, so once the WAL is large we pause the writes until those queries have finished.
 
-use std::path::PathBuf;
+use std::fs::File;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::thread;
+use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use quorate::driver::service::Fallible;
@@ -24,6 +26,8 @@ use crate::pool::Copies;
 /// at `MAX_INTERVAL_BYTES`.
 const MIN_INTERVAL_BYTES: u64 = 4 << 20;
 const MAX_INTERVAL_BYTES: u64 = 64 << 20;
+/// How much the WAL grows between two fsyncs in the background.
+const FSYNC_INTERVAL_BYTES: u64 = 2 << 20;
 /// Once the WAL has this size, we pause the writes and wait for running queries to finish, so that it can be
 /// truncated.
 const PAUSE_AT_BYTES: u64 = 80 << 20;
@@ -36,12 +40,14 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) struct Wal {
     database_file: PathBuf,
+    wal_file: PathBuf,
     page_bytes: u64,
     /// How many pages the WAL held after the last commit, as reported by the WAL hook. The file may be
     /// longer, because SQLite reuses it.
     pages: Arc<AtomicU64>,
     pause_at_bytes: u64,
     copies: Copies,
+    fsync: BackgroundFsync,
 }
 
 impl Wal {
@@ -61,7 +67,10 @@ impl Wal {
             Ok(())
         }))?;
         let page_bytes = read_number(connection, "PRAGMA page_size")?;
-        Ok(Self { database_file, page_bytes, pages, pause_at_bytes: PAUSE_AT_BYTES, copies })
+        let mut wal_file = database_file.clone();
+        wal_file.as_mut_os_string().push("-wal");
+        let fsync = BackgroundFsync::default();
+        Ok(Self { database_file, wal_file, page_bytes, pages, pause_at_bytes: PAUSE_AT_BYTES, copies, fsync })
     }
 
     pub(crate) fn after_batch(&mut self, connection: &Connection) -> Fallible {
@@ -69,16 +78,19 @@ impl Wal {
         if used_bytes < PAUSE_AT_BYTES {
             self.pause_at_bytes = PAUSE_AT_BYTES;
         }
+        self.fsync.start_if_due(&self.wal_file, used_bytes)?;
         if used_bytes < MIN_INTERVAL_BYTES || self.copies.is_any_running() {
             return Ok(());
         }
         if used_bytes >= self.pause_at_bytes {
+            self.fsync.finish()?;
             if !truncate(connection, MAX_PAUSE)? {
                 // A query outlasted the pause. Don't pause again until the WAL has doubled, or that one query
                 // would delay every batch.
                 self.pause_at_bytes = used_bytes * 2;
             }
         } else if used_bytes >= MAX_INTERVAL_BYTES.min(self.data_bytes(connection)? * 2) {
+            self.fsync.finish()?;
             read_number(connection, "PRAGMA wal_checkpoint(PASSIVE)")?;
         }
         Ok(())
@@ -86,7 +98,8 @@ impl Wal {
 
     /// Checkpoints and truncates the WAL to give disk space back. This runs after each sync, because a node
     /// whose disk is nearly full gets no more batches, and so no `after_batch`, but it still syncs.
-    pub(crate) fn after_sync(&self, connection: &Connection) -> Fallible {
+    pub(crate) fn after_sync(&mut self, connection: &Connection) -> Fallible {
+        self.fsync.finish()?;
         let is_worth_a_pause =
             self.surplus_bytes(connection)? > MIN_INTERVAL_BYTES && !self.copies.is_any_running();
         truncate(connection, if is_worth_a_pause { MAX_PAUSE } else { Duration::ZERO })?;
@@ -96,14 +109,53 @@ impl Wal {
     /// How much the database file and the WAL together exceed the size of the data. A copy of the database
     /// would not need these bytes.
     pub(crate) fn surplus_bytes(&self, connection: &Connection) -> Fallible<u64> {
-        let mut wal_file = self.database_file.clone();
-        wal_file.as_mut_os_string().push("-wal");
-        let file_bytes = self.database_file.metadata()?.len() + wal_file.metadata()?.len();
+        let file_bytes = self.database_file.metadata()?.len() + self.wal_file.metadata()?.len();
         Ok(file_bytes.saturating_sub(self.data_bytes(connection)?))
     }
 
     fn data_bytes(&self, connection: &Connection) -> rusqlite::Result<u64> {
         Ok(read_number(connection, "PRAGMA page_count")? * self.page_bytes)
+    }
+}
+
+/// Fsyncs the WAL on another thread. That thread must not open the database file, because closing any
+/// descriptor of a file releases the POSIX locks that SQLite holds on it. SQLite holds none on the WAL.
+#[derive(Default)]
+struct BackgroundFsync {
+    running: Option<JoinHandle<Fallible>>,
+    /// The size of the WAL when the latest fsync began.
+    covered_bytes: u64,
+}
+
+impl BackgroundFsync {
+    fn start_if_due(&mut self, wal_file: &Path, used_bytes: u64) -> Fallible {
+        // The WAL starts afresh after a checkpoint.
+        self.covered_bytes = self.covered_bytes.min(used_bytes);
+        let is_running = self.running.as_ref().is_some_and(|thread| !thread.is_finished());
+        if is_running || used_bytes < self.covered_bytes + FSYNC_INTERVAL_BYTES {
+            return Ok(());
+        }
+        self.finish()?;
+        self.covered_bytes = used_bytes;
+        // Windows needs write access for an fsync.
+        let file = File::options().write(true).open(wal_file)?;
+        let fsync = move || file.sync_data().map_err(|error| format!("cannot fsync the WAL: {error}").into());
+        self.running = Some(thread::Builder::new().name("quorate-sqlite".into()).spawn(fsync)?);
+        Ok(())
+    }
+
+    /// Waits for the fsync in progress. Call this before relying on an fsync by SQLite, because some systems
+    /// report a failed write only to the first fsync, which may be ours.
+    fn finish(&mut self) -> Fallible {
+        let Some(thread) = self.running.take() else { return Ok(()) };
+        thread.join().map_err(|_| "the fsync of the WAL has panicked")?
+    }
+}
+
+impl Drop for BackgroundFsync {
+    fn drop(&mut self) {
+        // Dropping the database must close its files, because the node may delete them next.
+        let _ = self.finish();
     }
 }
 
