@@ -180,7 +180,7 @@ pub use network::link_error::{LinkError, LinkErrorKind, OnLinkError};
 pub use network::options::Options;
 pub use network::peers::PeerHealth;
 #[cfg(feature = "driver-tls")]
-pub use network::tls::{Tls, TlsError, TlsMode};
+pub use network::tls::{PemFile, Tls, TlsError, TlsMode};
 pub use network::undeliverable::{OnUndeliverable, Undeliverable};
 pub use runtime::Runtime;
 pub use runtime::limits::Limits;

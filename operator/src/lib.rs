@@ -33,6 +33,7 @@ mod error;
 mod http;
 mod kind;
 mod members;
+mod network;
 mod node;
 mod operated;
 mod output;
@@ -42,6 +43,8 @@ mod request_timeout;
 mod restore;
 #[cfg(feature = "saga")]
 mod sagas;
+#[cfg(feature = "tls")]
+mod secret;
 mod server;
 #[cfg(feature = "sharding")]
 mod shards;
@@ -49,7 +52,9 @@ mod signals;
 mod socket;
 mod status;
 mod time_option;
+mod units;
 mod upload;
+mod yielding;
 
 use quorate::driver::service::Served;
 
@@ -62,17 +67,21 @@ pub use election::ElectionTimeout;
 pub use error::Error;
 pub use http::Monitoring;
 pub use members::Members;
+pub use network::NetworkArgs;
 pub use node::{Init, NodeArgs, NodeOptions, Run};
 pub use operated::{Operated, ask_node};
 pub use request_timeout::RequestTimeout;
 pub use restore::{Recover, Restore};
 #[cfg(feature = "saga")]
 pub use sagas::{RecoverSagas, SagaAdmin, SagaCommand};
+#[cfg(feature = "tls")]
+pub use secret::Secret;
 pub use server::{Mounted, Server};
 #[cfg(feature = "sharding")]
 pub use shards::{Salvage, ShardAdmin, ShardOrder};
 pub use signals::{exit_on_early_signals, on_stop_signal, stop_on_signals};
 pub use status::Status;
+pub use units::{parse_duration, parse_seconds, parse_size};
 
 /// All operator commands, for `#[command(flatten)]`. A command of the program must not share a name with one of them.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Subcommand)]
@@ -87,6 +96,8 @@ pub enum Command<N: NodeOptions = NodeArgs> {
     Verify(Verify),
     Restore(Restore<N>),
     Recover(Recover<N>),
+    #[cfg(feature = "tls")]
+    Secret(Secret),
     #[cfg(feature = "tls")]
     Certificates(Certificates),
 }
@@ -109,6 +120,8 @@ impl<N: NodeOptions> Command<N> {
             Self::Verify(verify) => verify.run(),
             Self::Restore(restore) => restore.run_for(kind),
             Self::Recover(recover) => recover.run_for(kind),
+            #[cfg(feature = "tls")]
+            Self::Secret(secret) => secret.run(),
             #[cfg(feature = "tls")]
             Self::Certificates(certificates) => certificates.run(),
         }

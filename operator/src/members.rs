@@ -30,8 +30,8 @@ pub struct Members {
     #[arg(long, global = true)]
     dir: Option<PathBuf>,
     /// Gives up after this time without a leader, or without a reply of the new node. A node that receives data may take longer.
-    #[arg(long, global = true, value_name = "SECONDS", default_value_t = 15)]
-    timeout: u64,
+    #[arg(long, global = true, value_name = "TIME", default_value = "15s", value_parser = crate::parse_seconds)]
+    timeout: Duration,
     /// Makes the change even if no majority of the resulting voters replies. The cluster is then down until one does. It
     /// also skips the check of a new node's disk.
     #[arg(long, global = true)]
@@ -186,10 +186,10 @@ impl Members {
             };
             if !is_blocked {
                 progressed = Instant::now();
-            } else if progressed.elapsed() >= Duration::from_secs(self.timeout) {
+            } else if progressed.elapsed() >= self.timeout {
                 return Err(Error::TimedOut(format!(
                     "no progress for {} s: node {}: {obstacle}. It stays a learner, without a vote{}",
-                    self.timeout,
+                    self.timeout.as_secs_f64(),
                     new.0,
                     remedy(new)
                 )));
@@ -225,10 +225,10 @@ impl Members {
                     }
                 }
             };
-            if begun.elapsed().as_secs() >= self.timeout {
+            if begun.elapsed() >= self.timeout {
                 return Err(Error::TimedOut(format!(
                     "nothing was changed within {} s: {obstacle}. If a majority of the disks is lost, see `recover`",
-                    self.timeout
+                    self.timeout.as_secs_f64()
                 )));
             }
             ticker.show(format_args!("waiting: {obstacle}"));
@@ -261,11 +261,11 @@ impl Members {
                     )
                 }
             };
-            if progressed.elapsed() >= Duration::from_secs(self.timeout) {
+            if progressed.elapsed() >= self.timeout {
                 let remedy = learner.map(|member| remedy(member.node));
                 return Err(Error::TimedOut(format!(
                     "no progress for {} s: {obstacle}. The cluster keeps trying{}",
-                    self.timeout,
+                    self.timeout.as_secs_f64(),
                     remedy.unwrap_or_default()
                 )));
             }

@@ -7,14 +7,13 @@ use std::path::{Path, PathBuf};
 
 use quorate::driver::service::{Served, Setup};
 use quorate::driver::{Endpoint, LogQueue, StartError, StoreError};
-#[cfg(feature = "tls")]
-use quorate::driver::{Tls, TlsMode};
 use quorate::durable::RecoverError;
 use quorate::id::{ClusterId, NodeId};
 
 use crate::output::{log_event, print};
 use crate::{
-    ElectionTimeout, Error, Monitoring, RequestTimeout, Server, exit_on_early_signals, stop_on_signals,
+    ElectionTimeout, Error, Monitoring, NetworkArgs, RequestTimeout, Server, exit_on_early_signals,
+    parse_size, stop_on_signals,
 };
 
 /// The command-line options that describe a node. To add options or change limits, flatten [`NodeArgs`] into a type of your own.
@@ -29,7 +28,7 @@ pub trait NodeOptions: clap::Args {
     fn setup(&self) -> Result<Setup, Error>;
 }
 
-/// The usual options of a node: its directory, ids, addresses, timeouts and certificate.
+/// The usual options of a node: its directory, ids, addresses, timeouts and credentials.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
 #[group(skip)]
 pub struct NodeArgs {
@@ -48,11 +47,12 @@ pub struct NodeArgs {
     /// Where this node listens for them, if not at --address.
     #[arg(long, value_name = "IP:PORT")]
     listen: Option<SocketAddr>,
-    /// Another node that the cluster is created with. Repeat it for each of them.
-    #[arg(long = "peer", value_name = "ID=HOST:PORT", value_parser = peer)]
+    /// Another node that the cluster is created with. Repeat it for each of them, or separate them by commas.
+    #[arg(long = "peer", value_name = "ID=HOST:PORT", value_delimiter = ',', value_parser = peer)]
     peers: Vec<(NodeId, Endpoint)>,
-    /// Refuses growth before the store exceeds this size. By default the limit is the free space of the volume.
-    #[arg(long, value_name = "BYTES")]
+    /// Refuses growth before the store exceeds this size, such as 10G. By default the limit is the free space of
+    /// the volume.
+    #[arg(long, value_name = "SIZE", value_parser = parse_size::<u64>)]
     max_disk_bytes: Option<u64>,
     /// Accepts writes although a disk is nearly full. A node whose disk is full stops.
     #[arg(long, conflicts_with = "max_disk_bytes")]
@@ -67,25 +67,18 @@ pub struct NodeArgs {
     election_timeout: ElectionTimeout,
     #[command(flatten)]
     request_timeout: RequestTimeout,
-    /// Switches on mutual TLS between the nodes: the authority that signs their certificates, as PEM.
-    #[cfg(feature = "tls")]
-    #[arg(long, value_name = "FILE", requires_all = ["tls_cert", "tls_key"])]
-    tls_ca: Option<PathBuf>,
-    /// The certificate of this node.
-    #[cfg(feature = "tls")]
-    #[arg(long, value_name = "FILE", requires = "tls_ca")]
-    tls_cert: Option<PathBuf>,
-    /// The private key of this node.
-    #[cfg(feature = "tls")]
-    #[arg(long, value_name = "FILE", requires = "tls_ca")]
-    tls_key: Option<PathBuf>,
-    /// To switch a running cluster to TLS, restart all nodes with `accept`, then with `dial`, then with `require` (the default).
-    #[cfg(feature = "tls")]
-    #[arg(long, value_name = "MODE", requires = "tls_ca")]
-    tls_mode: Option<TlsMode>,
+    #[command(flatten)]
+    network: NetworkArgs,
 }
 
 impl NodeArgs {
+    /// The options that protect the ports. [`setup`](NodeOptions::setup) applies them, so a program needs this
+    /// only to [check](NetworkArgs::check_client_port) its port for clients.
+    #[must_use]
+    pub const fn network(&self) -> &NetworkArgs {
+        &self.network
+    }
+
     /// The option `--request-timeout`. [`setup`](NodeOptions::setup) applies it, so only a node with shards needs this, for
     /// `RequestTimeout::apply_to_shards`.
     #[must_use]
@@ -116,12 +109,7 @@ impl NodeOptions for NodeArgs {
         if let Some(listen) = self.listen {
             setup = setup.listen_on(listen);
         }
-        #[cfg(feature = "tls")]
-        if let (Some(authority), Some(certificate), Some(key)) = (&self.tls_ca, &self.tls_cert, &self.tls_key)
-        {
-            let tls = Tls::from_pem_files(authority, certificate, key).map_err(|error| error.to_string())?;
-            setup.options.tls = Some(tls.with_mode(self.tls_mode.unwrap_or(TlsMode::Require)));
-        }
+        self.network.apply(&mut setup.options)?;
         Ok(setup)
     }
 }
@@ -270,7 +258,7 @@ fn endpoint(text: &str) -> Result<Endpoint, String> {
 }
 
 pub(crate) fn peer(text: &str) -> Result<(NodeId, Endpoint), String> {
-    let parts = text.split_once('=').and_then(|(id, address)| Some((node_id(id).ok()?, address)));
+    let parts = text.trim().split_once('=').and_then(|(id, address)| Some((node_id(id).ok()?, address)));
     let (id, address) = parts.ok_or("it is not ID=HOST:PORT, such as 2=db2:7100")?;
     Ok((id, endpoint(address)?))
 }

@@ -34,6 +34,8 @@ pub enum SagaCommand<N: NodeOptions = NodeArgs> {
     Members(Members),
     Sagas(SagaAdmin),
     #[cfg(feature = "tls")]
+    Secret(crate::Secret),
+    #[cfg(feature = "tls")]
     Certificates(crate::Certificates),
     Recover(RecoverSagas<N>),
 }
@@ -50,6 +52,8 @@ impl<N: NodeOptions> SagaCommand<N> {
             Self::Members(members) => members.run(),
             Self::Sagas(sagas) => sagas.run_with(&setup),
             Self::Recover(recover) => recover.run(setup),
+            #[cfg(feature = "tls")]
+            Self::Secret(secret) => secret.run(),
             #[cfg(feature = "tls")]
             Self::Certificates(certificates) => certificates.run(),
         }

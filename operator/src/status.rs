@@ -27,8 +27,8 @@ pub struct Status {
     #[arg(long)]
     json: bool,
     /// Waits until the node runs and is ready, and fails after this time. With 0 it checks once.
-    #[arg(long, value_name = "SECONDS")]
-    wait: Option<u64>,
+    #[arg(long, value_name = "TIME", value_parser = crate::parse_seconds)]
+    wait: Option<Duration>,
 }
 
 impl Status {
@@ -38,7 +38,7 @@ impl Status {
     /// The node does not answer, or is not ready within `--wait`.
     pub fn run(&self) -> Result<(), Error> {
         let (begun, mut ticker) = (Instant::now(), Ticker::default());
-        let patience = Duration::from_secs(self.wait.unwrap_or(0));
+        let patience = self.wait.unwrap_or_default();
         let (text, report) = loop {
             match ask(&self.dir) {
                 result if begun.elapsed() >= patience => break result?,
@@ -51,7 +51,8 @@ impl Status {
         };
         self.write(&text, &report).map_err(cannot("print the status"))?;
         match self.wait {
-            Some(seconds) if !report.ready => {
+            Some(time) if !report.ready => {
+                let seconds = time.as_secs_f64();
                 Err(Error::TimedOut(format!("the node is not ready after {seconds} s: {}", report.detail)))
             }
             _ => Ok(()),

@@ -3,6 +3,7 @@
 mod connection;
 pub(super) mod dialer;
 pub(super) mod endpoint;
+pub(super) mod exposure;
 mod introduction;
 pub mod link;
 pub(super) mod link_error;
@@ -67,13 +68,12 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Network<M> {
             let problem = "is set, but a node with a link uses no socket: remove one of them".to_owned();
             return Err(ConfigError { field: "listener", problem });
         }
-        #[cfg(feature = "driver-tls")]
-        options.tls.iter().try_for_each(|tls| tls.validate(options.identity))?;
+        options.bound_address().map_or(Ok(()), |address| exposure::check(options, address))?;
         options.limits.keep_alive = options.limits.keep_alive.max(Duration::from_millis(1));
         let counters = Arc::new(Counters::new(options.identity));
         let tasks = Tasks::new(options.runtime.clone(), on_panic);
         Ok(Arc::new(Self {
-            peers: Arc::new(Peers::new(options, dialect, Arc::clone(&counters), Arc::clone(&tasks))),
+            peers: Arc::new(Peers::new(options, dialect, Arc::clone(&counters), Arc::clone(&tasks))?),
             counters,
             tasks,
             is_closed: Arc::default(),
@@ -88,6 +88,7 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Network<M> {
         #[cfg(feature = "driver-tls")]
         if let Some(tls) = options.tls.take() {
             tls.watch(
+                options.identity.node,
                 options.on_link_error.clone(),
                 Arc::clone(&self.counters),
                 Arc::clone(&self.is_closed),

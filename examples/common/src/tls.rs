@@ -5,12 +5,12 @@
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::thread;
 use std::time::Duration;
-use std::{fs, thread};
 
+use quorate::driver::PemFile;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
-use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
@@ -43,9 +43,9 @@ struct Contents {
 
 #[derive(Clone, PartialEq)]
 struct Pem {
-    /// The option and the path.
-    name: String,
-    text: String,
+    option: &'static str,
+    path: PathBuf,
+    file: PemFile,
 }
 
 impl Reloader {
@@ -113,8 +113,7 @@ impl ServerTls {
             None => WebPkiClientVerifier::no_client_auth(),
         };
         let chain = certificate.certificates()?;
-        let private = PrivateKeyDer::from_pem_slice(key.text.as_bytes())
-            .map_err(|error| key.unusable(error, "name a PEM file with a private key"))?;
+        let private = key.private_key()?;
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .map_err(|error| error.to_string())?
@@ -127,20 +126,17 @@ impl ServerTls {
 }
 
 impl Pem {
-    fn read(option: &str, path: &Path) -> Result<Self, String> {
-        let name = format!("{option} {}", path.display());
-        let bytes =
-            fs::read(path).map_err(|error| format!("{name}: {error}; check the path and its permissions"))?;
-        // The parser would skip a section that was appended to a file without a last newline.
-        let text = String::from_utf8_lossy(&bytes).replace("----------BEGIN ", "-----\n-----BEGIN ");
-        Ok(Self { name, text })
+    fn read(option: &'static str, path: &Path) -> Result<Self, String> {
+        let file = PemFile::read(path).map_err(|error| format!("{option}: {error}"))?;
+        Ok(Self { option, path: path.to_owned(), file })
     }
 
     fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, String> {
-        let remedy = "name a PEM file with certificates";
-        let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(self.text.as_bytes()).collect();
-        let found = found.map_err(|error| self.unusable(error, remedy))?;
-        if found.is_empty() { Err(self.unusable("no certificate", remedy)) } else { Ok(found) }
+        self.file.certificates().map_err(|error| format!("{}: {error}", self.option))
+    }
+
+    fn private_key(&self) -> Result<PrivateKeyDer<'static>, String> {
+        self.file.private_key().map_err(|error| format!("{}: {error}", self.option))
     }
 
     fn roots(&self) -> Result<RootCertStore, String> {
@@ -152,7 +148,7 @@ impl Pem {
     }
 
     fn unusable(&self, error: impl Display, remedy: &str) -> String {
-        format!("{}: {error}; {remedy}", self.name)
+        format!("{} {}: {error}; {remedy}", self.option, self.path.display())
     }
 }
 

@@ -29,6 +29,10 @@ pub(crate) struct Node {
     /// The address at which to listen for clients.
     #[arg(long)]
     clients: SocketAddr,
+    /// Permits addresses beyond loopback. This program authenticates nobody, so something else must protect them,
+    /// such as a service mesh or a VPN.
+    #[arg(long)]
+    insecure: bool,
     /// The founding members, this node included, as ID=ADDRESS,.. A founder names them at every start, even
     /// after the members have changed. A node that joins later never does.
     #[arg(long, value_delimiter = ',', value_parser = parse_founder)]
@@ -46,6 +50,8 @@ pub(crate) struct Node {
 
 impl Node {
     pub(crate) fn run(&self) -> Fallible {
+        self.check_exposure("--address", self.address)?;
+        self.check_exposure("--clients", self.clients)?;
         let me = NodeId(self.id);
         let identity = Identity { cluster: ClusterId(self.cluster), node: me };
         let member = Member { me, config: self.config().into() };
@@ -66,6 +72,16 @@ impl Node {
             });
         }
         event_loop.run()
+    }
+
+    fn check_exposure(&self, option: &str, address: SocketAddr) -> Result<(), String> {
+        if self.insecure || address.ip().to_canonical().is_loopback() {
+            return Ok(());
+        }
+        Err(format!(
+            "{option} is {address}, where any host could read and change all data: use a loopback address. If a \
+             service mesh or a VPN protects the port, add --insecure"
+        ))
     }
 
     fn config(&self) -> Config {

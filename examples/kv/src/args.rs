@@ -7,11 +7,11 @@ use std::path::PathBuf;
 
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory, Error, Parser, ValueEnum, value_parser};
-use quorate::driver::{Endpoint, TlsMode};
+use quorate::driver::Endpoint;
 use quorate::id::{ClusterId, NodeId};
 use quorate_operator::{
-    Backup, Certificates, ElectionTimeout, Members, Monitoring, Recover, RequestTimeout, Restore, Salvage,
-    ShardAdmin, Status, Verify,
+    Backup, Certificates, ElectionTimeout, Members, Monitoring, NetworkArgs, Recover, RequestTimeout,
+    Restore, Salvage, Secret, ShardAdmin, Status, Verify, parse_size,
 };
 
 /// The default of `--compact-after`.
@@ -55,6 +55,7 @@ pub(crate) enum Invocation {
     Verify(Verify),
     Restore(Restore<NodeArgs>),
     Recover(Recover<NodeArgs>),
+    Secret(Secret),
     Certificates(Certificates),
     Shards(ShardAdmin),
     Salvage(Salvage<NodeArgs>),
@@ -174,7 +175,7 @@ pub(crate) struct ClientArgs {
     #[arg(long, value_name = "FILE", requires = "client_cert")]
     pub(crate) client_key: Option<PathBuf>,
     /// The memory for the requests of all clients that write a pipeline before they read its replies.
-    #[arg(long, value_name = "BYTES", default_value_t = MAX_BACKLOG)]
+    #[arg(long, value_name = "SIZE", default_value_t = MAX_BACKLOG, value_parser = parse_size::<usize>)]
     pub(crate) max_backlog: usize,
 }
 
@@ -221,12 +222,13 @@ pub(crate) struct NodeArgs {
     /// The address at which clients reach this node, if it differs from --client.
     #[arg(long, value_name = "HOST:PORT", value_parser = reachable)]
     advertise_client: Option<Endpoint>,
-    /// Another node: its number, its address for nodes, and its address for clients. Repeat it for each of them.
-    #[arg(long = "peer", value_name = "ID=LISTEN=CLIENT", value_parser = peer)]
+    /// Another node: its number, its address for nodes, and its address for clients. Repeat it for each of them, or
+    /// separate them by commas.
+    #[arg(long = "peer", value_name = "ID=LISTEN=CLIENT", value_delimiter = ',', value_parser = peer)]
     pub(crate) peers: Vec<(NodeId, Addresses)>,
     /// Saves a snapshot and compacts the log each time that the log has grown by this many bytes, or by the size of the last
     /// snapshot if that is more.
-    #[arg(long, value_name = "BYTES", default_value_t = COMPACT_AFTER)]
+    #[arg(long, value_name = "SIZE", default_value_t = COMPACT_AFTER, value_parser = parse_size::<u64>)]
     pub(crate) compact_after: u64,
     /// Where Raft and the connections between nodes run.
     #[arg(long, value_enum, default_value_t)]
@@ -234,8 +236,9 @@ pub(crate) struct NodeArgs {
     /// Stops the node when its standard input closes.
     #[arg(long)]
     pub(crate) until_stdin_closes: bool,
-    /// Refuses growth before the store exceeds this size. By default the limit is the free space of the volume.
-    #[arg(long, value_name = "BYTES")]
+    /// Refuses growth before the store exceeds this size, such as 10G. By default the limit is the free space of
+    /// the volume.
+    #[arg(long, value_name = "SIZE", value_parser = parse_size::<u64>)]
     pub(crate) max_disk_bytes: Option<u64>,
     /// Accepts writes although a disk is nearly full. A node whose disk is full stops.
     #[arg(long, conflicts_with = "max_disk_bytes")]
@@ -250,18 +253,8 @@ pub(crate) struct NodeArgs {
     pub(crate) election_timeout: ElectionTimeout,
     #[command(flatten)]
     pub(crate) request_timeout: RequestTimeout,
-    /// Mutual TLS between the nodes: a PEM file with the authority of their certificates. See `kv certificates`.
-    #[arg(long, value_name = "FILE", requires_all = ["tls_cert", "tls_key"])]
-    pub(crate) tls_ca: Option<PathBuf>,
-    /// The certificate that this node shows to other nodes.
-    #[arg(long, value_name = "FILE", requires = "tls_ca")]
-    pub(crate) tls_cert: Option<PathBuf>,
-    /// The key of --tls-cert.
-    #[arg(long, value_name = "FILE", requires = "tls_ca")]
-    pub(crate) tls_key: Option<PathBuf>,
-    /// A running cluster switches to TLS in three rolling restarts: with `accept`, with `dial`, and with the default, `require`.
-    #[arg(long, value_name = "MODE", requires = "tls_ca")]
-    pub(crate) tls_mode: Option<TlsMode>,
+    #[command(flatten)]
+    pub(crate) network: NetworkArgs,
     #[command(flatten)]
     pub(crate) clients: ClientArgs,
 }
@@ -331,7 +324,7 @@ fn reachable(text: &str) -> Result<Endpoint, String> {
 }
 
 fn peer(text: &str) -> Result<(NodeId, Addresses), String> {
-    let parts: Vec<&str> = text.split('=').collect();
+    let parts: Vec<&str> = text.trim().split('=').collect();
     let &[id, listen, client] = parts.as_slice() else {
         return Err("it is not ID=LISTEN=CLIENT, such as 2=127.0.0.1:7002=127.0.0.1:6302".to_owned());
     };

@@ -12,14 +12,18 @@ use std::thread;
 use std::time::{Duration, SystemTime};
 
 use quorate::id::{ClusterId, NodeId};
+use quorate_operator::Secret;
 
 use crate::args::{self, Addresses, ClusterArgs};
+use crate::password::Password;
 use crate::{print_line, shards};
 
 /// The first line of the cluster file.
 const HEADER: &str = "kv cluster, format 1";
 /// The name of the cluster file.
 const FILE: &str = "cluster";
+/// The name of the file with the secret of the nodes. A cluster gets one when it first runs with a password.
+const SECRET: &str = "secret";
 const NODES: u16 = 3;
 /// The base port: node N serves clients on this port plus N.
 const PORT: u16 = 6300;
@@ -35,7 +39,12 @@ struct Layout {
 
 /// Starts the nodes, and waits until all of them have ended.
 pub(crate) fn run(args: &ClusterArgs) -> Result<(), String> {
+    let has_password = Password::load(args.clients.password_file.as_deref())?.is_some();
     let layout = Layout::load_or_create(args)?;
+    let file = args.dir.join(SECRET);
+    if has_password && !file.exists() {
+        Secret { file }.run().map_err(|error| error.to_string())?;
+    }
     let program =
         std::env::current_exe().map_err(|error| format!("cannot find the path of this program: {error}"))?;
     let has_left = |id: u64| {
@@ -150,6 +159,10 @@ impl Layout {
             } else {
                 option("--peer", format!("{}={listen}={client}", node.0).into());
             }
+        }
+        let secret = args.dir.join(SECRET);
+        if secret.exists() {
+            option("--secret-file", secret.into());
         }
         args.node_options().for_each(|(name, value)| option(name, value));
         words.extend(args.sharded.then(|| "--sharded".into()));

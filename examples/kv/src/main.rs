@@ -5,8 +5,8 @@
 //! redis-cli -p 6301 set greeting hello
 //! ```
 //!
-//! `README.md` shows how to secure and operate it. The commands `status`, `members`, `backup`, `verify`, `restore`, `recover` and
-//! `certificates` are those of [`quorate_operator`].
+//! `README.md` shows how to secure and operate it. The commands `status`, `members`, `backup`, `verify`, `restore`, `recover`,
+//! `secret` and `certificates` are those of [`quorate_operator`].
 //!
 //! | file | concern |
 //! |---|---|
@@ -138,6 +138,7 @@ fn run(invocation: Invocation) -> Result<(), String> {
         Invocation::Members(command) => command.run(),
         Invocation::Backup(command) => command.run(),
         Invocation::Verify(command) => command.run(),
+        Invocation::Secret(command) => command.run(),
         Invocation::Certificates(command) => command.run(),
         Invocation::Shards(command) => command.run(),
         Invocation::Salvage(command) => command.run::<shards::Shards>(),

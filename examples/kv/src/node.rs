@@ -1,7 +1,7 @@
 //! Creates and runs one node of the cluster.
 
 use std::io;
-use std::net::{TcpListener, ToSocketAddrs};
+use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::thread;
 use std::time::Duration;
 
@@ -91,15 +91,33 @@ async fn run_single(run: &RunArgs) -> Result<(), String> {
 pub(crate) struct Front<'a> {
     args: &'a NodeArgs,
     admission: Admission,
+    /// What `--client` resolves to. We bind the addresses that we have checked, and do not resolve it again.
+    sockets: Vec<SocketAddr>,
 }
 
 impl<'a> Front<'a> {
-    /// Loads the password and the certificate, so that a mistake shows before the store is read.
+    /// Loads the password and the certificate, and checks that no port is open to strangers. A mistake then shows
+    /// before the store is read.
     pub(crate) fn new(args: &'a NodeArgs, setup: &Setup) -> Result<Self, String> {
         let mut admission = Admission::load(&args.clients)?;
+        let client = &args.addresses.client;
+        let sockets: Vec<_> =
+            client.to_socket_addrs().map_err(|error| cannot_listen(client, &error))?.collect();
+        if admission.password.is_none() {
+            let check = |socket: &SocketAddr| args.network.check_client_port(*socket, "--password-file");
+            sockets.iter().try_for_each(check).map_err(|error| error.to_string())?;
+        } else if setup.options.tls.is_none() && !setup.options.insecure {
+            // Loopback is no exception here, because a password says that not all local users are trusted.
+            return Err(format!(
+                "clients need a password, but whoever reaches {} could act as a node, and read and change all data \
+                 without it: write a secret with `kv secret FILE`, and give it to all nodes as --secret-file. If a \
+                 service mesh or a VPN protects the port, add --insecure",
+                args.addresses.listen
+            ));
+        }
         let descriptors = setup.options.max_clients().inspect_err(|error| warn(args, &error.to_string()));
         admission.limit_clients(descriptors.unwrap_or(0));
-        Ok(Self { args, admission })
+        Ok(Self { args, admission, sockets })
     }
 
     pub(crate) fn open(
@@ -108,17 +126,9 @@ impl<'a> Front<'a> {
         on_signal: impl Fn() + Send + 'static,
         on_closed_stdin: impl FnOnce() + Send + 'static,
     ) -> Result<(), String> {
-        let Self { args, admission } = self;
+        let Self { args, admission, sockets } = self;
         let addresses = &args.addresses;
-        let clients = listen(&addresses.client)?;
-        if admission.password.is_none()
-            && clients.local_addr().is_ok_and(|address| !address.ip().is_loopback())
-        {
-            warn(
-                args,
-                &format!("anyone who reaches {} has all rights: set --password-file", addresses.client),
-            );
-        }
+        let clients = listen(&sockets).map_err(|error| cannot_listen(&addresses.client, &error))?;
         on_stop_signal(on_signal).map_err(|error| error.to_string())?;
         if args.until_stdin_closes {
             watch_stdin(on_closed_stdin)?;
@@ -152,16 +162,18 @@ fn launch(mut setup: Setup, args: &NodeArgs) -> Result<Service<State>, StartErro
     if args.driver == Driver::Tokio { setup.on_tokio() } else { setup }.start(&args.dir)
 }
 
-fn listen(address: &Endpoint) -> Result<tokio::net::TcpListener, String> {
-    let bound =
-        TcpListener::bind(address).and_then(|listener| listener.set_nonblocking(true).map(|()| listener));
-    bound.and_then(TryInto::try_into).map_err(|error| {
-        let remedy = match error.kind() {
-            io::ErrorKind::AddrInUse => "stop the process that uses the port, or choose another one",
-            _ => "name an address of this machine, and any other one with --advertise-client",
-        };
-        format!("cannot listen for clients on {address}: {error}; {remedy}")
-    })
+fn listen(sockets: &[SocketAddr]) -> io::Result<tokio::net::TcpListener> {
+    let listener = TcpListener::bind(sockets)?;
+    listener.set_nonblocking(true)?;
+    listener.try_into()
+}
+
+fn cannot_listen(address: &Endpoint, error: &io::Error) -> String {
+    let remedy = match error.kind() {
+        io::ErrorKind::AddrInUse => "stop the process that uses the port, or choose another one",
+        _ => "name an address of this machine, and any other one with --advertise-client",
+    };
+    format!("cannot listen for clients on {address}: {error}; {remedy}")
 }
 
 pub(crate) fn explain_start(error: StartError, args: &NodeArgs) -> String {
@@ -191,7 +203,7 @@ pub(crate) fn explain_start(error: StartError, args: &NodeArgs) -> String {
         StartError::Store(StoreError::NotAStore { path }) => {
             format!("{} is damaged, or not a store: name another --dir", path.display())
         }
-        StartError::Options(what) => format!("invalid configuration: {what}; check the options"),
+        StartError::Options(what) => format!("invalid configuration: {what}"),
         StartError::Recover(other @ RecoverError::OtherVoters { .. }) => format!("--peer: {other}"),
         error => format!("cannot start the node from {dir}: {error}"),
     }

@@ -4,7 +4,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate::driver::service::Setup;
-use quorate::driver::{Tls, TlsMode};
 use quorate::id::ClusterId;
 use quorate::time::Delay;
 use quorate_operator::NodeOptions;
@@ -20,10 +19,7 @@ pub(crate) fn setup(args: &NodeArgs, cluster: Option<ClusterId>) -> Result<Setup
     let nodes = args.peers.iter().cloned().chain([(args.id, args.advertised())]);
     let nodes = nodes.map(|(node, addresses)| (node, members::location(addresses)));
     let mut setup = Setup::new(cluster.unwrap_or(CLUSTER), args.id, nodes);
-    if let (Some(authority), Some(certificate), Some(key)) = (&args.tls_ca, &args.tls_cert, &args.tls_key) {
-        let tls = Tls::from_pem_files(authority, certificate, key).map_err(|error| error.to_string())?;
-        setup.options.tls = Some(tls.with_mode(args.tls_mode.unwrap_or(TlsMode::Require)));
-    }
+    args.network.apply(&mut setup.options).map_err(|error| error.to_string())?;
     setup.config.max_disk_bytes = args.max_disk_bytes.unwrap_or(setup.config.max_disk_bytes);
     setup.config.enforce_quota = !args.no_quota;
     setup.config.max_level = args.stay_at_level.unwrap_or(setup.config.max_level);

@@ -30,13 +30,20 @@ pub(crate) struct NodeArgs {
     /// The address at which it listens.
     #[arg(long)]
     pub(crate) listen: SocketAddr,
-    /// Another process: its number and its address. May be repeated.
-    #[arg(long = "peer", value_name = "ID=ADDRESS", value_parser = peer)]
+    /// Another process: its number and its address. Repeat it, or separate several by commas.
+    #[arg(long = "peer", value_name = "ID=ADDRESS", value_delimiter = ',', value_parser = peer)]
     pub(crate) peers: Vec<(u64, SocketAddr)>,
+    /// Admits only processes that have the secret in this file. `openssl rand -hex 32` prints one.
+    #[cfg(feature = "tls")]
+    #[arg(long, value_name = "FILE")]
+    secret_file: Option<PathBuf>,
+    /// Lets the process listen beyond loopback without a secret. Use it only if a VPN protects the port.
+    #[arg(long)]
+    insecure: bool,
 }
 
 fn peer(text: &str) -> Result<(u64, SocketAddr), String> {
-    let (id, address) = text.split_once('=').ok_or("write the number, '=' and the address")?;
+    let (id, address) = text.trim().split_once('=').ok_or("write the number, '=' and the address")?;
     let id = id.parse().map_err(|_| format!("{id} is not a number"))?;
     let address = address.parse().map_err(|_| format!("{address} is not an address with a port"))?;
     Ok((id, address))
@@ -74,6 +81,11 @@ fn open(args: &NodeArgs) -> Result<Replica, Box<dyn Error>> {
     let mut setup =
         Setup::new(ClusterId(2), NodeId(args.id), nodes.map(|(id, address)| (NodeId(id), address)));
     setup.config.sync_interval = Delay::between(Duration::from_millis(200), Duration::from_millis(300));
+    setup.options.insecure = args.insecure;
+    #[cfg(feature = "tls")]
+    if let Some(file) = &args.secret_file {
+        setup = setup.with_secret_file(file)?;
+    }
     // Bind first: an import can take long, and the port may be free only now.
     let listener = TcpListener::bind(args.listen)
         .map_err(|error| format!("cannot listen on {}: {error}", args.listen))?;

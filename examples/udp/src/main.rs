@@ -22,13 +22,13 @@ use quorate::replicated::{Config, Member, Operation};
 
 /// The largest datagram. It fits into one packet on nearly every network.
 const MTU: usize = 1200;
-const USAGE: &str =
-    "usage: udp create|run ID DIRECTORY ADDRESS,ADDRESS,..  (the ids count the addresses from 0)";
+const USAGE: &str = "usage: udp create|run ID DIRECTORY ADDRESS,ADDRESS,.. [--insecure]  (the ids count the addresses from 0)";
 
 type Disk = WalStore<raft::Cell, raft::Entry<Operation>>;
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let mut arguments: Vec<String> = std::env::args().skip(1).collect();
+    let is_insecure = arguments.extract_if(.., |word| word == "--insecure").count() > 0;
     let [command, id, directory, addresses] = &arguments[..] else { return Err(USAGE.into()) };
     let addresses = addresses.split(',').map(str::parse).collect::<Result<Vec<SocketAddr>, _>>()?;
     let own_address = *addresses.get(id.parse::<usize>()?).ok_or(USAGE)?;
@@ -40,6 +40,12 @@ fn main() -> Result<(), Box<dyn Error>> {
         "create" => {
             Ok(Disk::create(Path::new(directory), identity, &[config.raft_member(me).identity_record()])?)
         }
+        // Nothing proves who has sent a datagram.
+        "run" if !is_insecure && !own_address.ip().to_canonical().is_loopback() => Err(format!(
+            "any host that reaches {own_address} could act as a member: use a loopback address. If a VPN protects \
+             the port, add --insecure"
+        )
+        .into()),
         "run" => {
             let store = Disk::open(Path::new(directory), identity)?;
             let options = WireOptions::new(identity, MTU, RandomState::new().hash_one(0));

@@ -14,6 +14,7 @@ use std::net::SocketAddr;
 use crate::config::ConfigError;
 use crate::driver::event_loop::error::StartError;
 use crate::driver::network::endpoint::Endpoint;
+use crate::driver::network::exposure;
 use crate::driver::network::options::Options;
 use crate::driver::runtime::socket;
 use crate::id::NodeId;
@@ -59,8 +60,13 @@ impl OwnAddress {
             return Err(StartError::Options(ConfigError { field: "listen_on", problem }));
         }
         if let (None, None, Some(own)) = (&options.link, options.bound_address(), self.socket_endpoint()) {
-            let bound = options.resolver.resolve(&own).and_then(socket::bind);
-            options.bound = Some(bound.map_err(|error| explain(&own, &error))?);
+            let addresses = options.resolver.resolve(&own).map_err(|error| explain(&own, &error))?;
+            // The network checks the socket once it is bound. If there is only one address to bind, we know the
+            // outcome already, and do not open the port at all.
+            if let [address] = addresses[..] {
+                exposure::check(options, address).map_err(StartError::Options)?;
+            }
+            options.bound = Some(socket::bind(addresses).map_err(|error| explain(&own, &error))?);
         }
         Ok(())
     }
@@ -129,7 +135,30 @@ macro_rules! network_methods {
             self
         }
 
-        /// Authenticates and encrypts the connections to other nodes with mutual TLS.
+        /// Admits only nodes that have the secret in this file, and encrypts the connections to them. A node needs
+        /// this, or [`with_tls`](Self::with_tls), to listen beyond loopback.
+        /// [`Tls::from_secret_file`](crate::driver::Tls::from_secret_file) describes the file.
+        ///
+        /// # Errors
+        /// The file is unreadable, or holds no secret.
+        #[cfg(feature = "driver-tls")]
+        pub fn with_secret_file(
+            self,
+            path: impl AsRef<std::path::Path>,
+        ) -> Result<Self, $crate::driver::network::tls::TlsError> {
+            Ok(self.with_tls($crate::driver::network::tls::Tls::from_secret_file(path)?))
+        }
+
+        /// Lets the node listen beyond loopback without TLS. Any host that reaches its port can then act as a
+        /// member, so something else must protect the port, such as a service mesh or a VPN.
+        #[must_use = "it returns the changed setup"]
+        pub const fn insecure(mut self) -> Self {
+            self$(.$inner)?.options.insecure = true;
+            self
+        }
+
+        /// Authenticates and encrypts the connections to other nodes with mutual TLS: with certificates of your own
+        /// authority, or in a [mode](crate::driver::TlsMode) that switches a running cluster.
         #[cfg(feature = "driver-tls")]
         #[must_use = "it returns the changed setup"]
         pub fn with_tls(mut self, tls: $crate::driver::network::tls::Tls) -> Self {

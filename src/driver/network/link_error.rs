@@ -35,9 +35,10 @@ pub enum LinkErrorKind {
     WrongCertificate,
     /// TLS has failed for another reason: the other side has refused this node's certificate, or has no TLS.
     Handshake,
-    /// A connection is in plain text, but this node requires TLS.
+    /// A connection is in plain text, but this node requires TLS. Or this node has TLS, but its mode still admits
+    /// plain text.
     PlainText,
-    /// This node's certificate files have changed, and are invalid.
+    /// This node's certificate files have changed, and are invalid. Or its secret has changed, which needs a restart.
     Reload,
     /// This node's certificate has expired, or will soon.
     Expiring,

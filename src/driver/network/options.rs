@@ -53,9 +53,13 @@ pub struct Options {
     pub on_link_error: OnLinkError,
     /// Resolves host names.
     pub resolver: Resolver,
-    /// The certificates for mutual TLS. With `None`, the default, any host that reaches the listener can act as a peer.
+    /// The secret or the certificates for mutual TLS. With `None`, the default, the node refuses to listen beyond
+    /// loopback, unless it is [`insecure`](Self::insecure).
     #[cfg(feature = "driver-tls")]
     pub tls: Option<super::tls::Tls>,
+    /// Lets the node listen beyond loopback without TLS. Any host that reaches the listener can then act as a
+    /// member, so something else must protect it, such as a service mesh or a VPN. `false` by default.
+    pub insecure: bool,
     /// The transport, if it is not TCP.
     pub(in crate::driver) link: Option<AnyLink>,
     /// The listening socket that an adapter's `Setup` has bound itself, because the user supplied no
@@ -85,6 +89,7 @@ impl Options {
             resolver: Resolver::default(),
             #[cfg(feature = "driver-tls")]
             tls: None,
+            insecure: false,
             link: None,
             bound: None,
             peer_names: BTreeMap::new(),

@@ -26,6 +26,7 @@ use super::options::Options;
 use super::peer::{Dialect, Outbox, Writer};
 use super::routes::{Open, Route, Routes, Visit};
 use super::undeliverable::OnUndeliverable;
+use crate::config::ConfigError;
 use crate::driver::runtime::limits::Limits;
 use crate::driver::runtime::metrics::Counters;
 use crate::driver::runtime::{Tasks, lock};
@@ -134,14 +135,14 @@ impl<M: Serialize + Send + 'static> Peers<M> {
         dialect: Dialect<M>,
         counters: Arc<Counters>,
         tasks: Arc<Tasks>,
-    ) -> Self {
+    ) -> Result<Self, ConfigError> {
         let link = options.link.clone().unwrap_or_else(|| AnyLink::new(Tcp::new(options, None)));
-        Self {
+        Ok(Self {
             identity: options.identity,
             introduction: Introduction::new(options),
             dialing: Dialing::new(options),
             #[cfg(feature = "driver-tls")]
-            tls: super::tls::Handshaker::new(options, &counters),
+            tls: super::tls::Handshaker::new(options, &counters)?,
             limits: options.limits.clone(),
             counters,
             dialect,
@@ -151,7 +152,7 @@ impl<M: Serialize + Send + 'static> Peers<M> {
             dial_rule: Arc::default(),
             link: Mutex::new(Some(link)),
             tasks,
-        }
+        })
     }
 
     /// Applies `change` to the routes of `peer`, adding the peer if it is new. Does nothing if `peer` is this

@@ -6,7 +6,9 @@
 
 // | file | job |
 // |---|---|
-// | `credentials` | reads and checks the PEM files |
+// | `credentials` | checks the certificates, and configures rustls |
+// | `pem`, `renewal` | read the PEM files, and follow their changes |
+// | `secret` | derives the certificates from a shared secret |
 // | `name` | the name in a certificate |
 // | `handshake` | both sides of a handshake, and the reports of their failures |
 // | `session` | encrypts and decrypts the bytes of one connection |
@@ -14,42 +16,43 @@
 mod credentials;
 mod handshake;
 mod name;
+mod pem;
+mod renewal;
+mod secret;
 mod session;
 
 use core::fmt;
 use core::panic::AssertUnwindSafe;
 use core::str::FromStr;
-use core::time::Duration;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use super::link_error::{LinkError, LinkErrorKind, OnLinkError};
 use crate::config::ConfigError;
-use crate::driver::runtime::metrics::Counters;
-use crate::driver::runtime::monitor::{Monitor, block_for};
-use crate::driver::runtime::{Stopwatch, lock, spawn_thread};
+use crate::driver::runtime::{lock, read_file};
 use crate::durable::Identity;
 use crate::id::{ClusterId, NodeId};
 use crate::internal::require;
 use credentials::{Credentials, Files};
+use renewal::Renewal;
+use secret::Secrets;
 
 pub(super) use handshake::{Handshaker, Opening};
+pub use pem::PemFile;
 pub(super) use session::Session;
 
-/// How often we reread the certificate files.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
-/// How often we repeat the report of a persistent problem with the certificate files.
-const REMINDER_INTERVAL: Duration = Duration::from_secs(3600);
-
-/// The certificates of a node, for [`Options::tls`](crate::driver::Options::tls). Clones share them.
+/// The credentials of a node, for [`Options::tls`](crate::driver::Options::tls): a secret that all nodes share, or
+/// certificates of your own authority. Clones share them.
 ///
 /// ```no_run
 /// # use quorate::driver::{Options, Tls, TlsError};
 /// # fn secure(options: &mut Options) -> Result<(), TlsError> {
+/// options.tls = Some(Tls::from_secret_file("cluster.secret")?);
+/// // or
 /// options.tls = Some(Tls::from_pem_files("ca.pem", "node-2.pem", "node-2.key")?);
 /// # Ok(()) }
 /// ```
+///
+/// The rest of this page is about [`from_pem_files`](Self::from_pem_files).
 ///
 /// # Certificates
 /// A node's certificate has its [name](Self::certificate_name) as a DNS name among the subject alternative names, and that of no
@@ -68,16 +71,36 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(3600);
 /// remove the old one. When an authority is removed, the node closes its connections, so that all peers are verified again.
 #[derive(Clone)]
 pub struct Tls {
-    files: Arc<Files>,
-    /// The credentials in use. Asserting unwind safety is sound because they are only ever replaced as a
-    /// whole.
-    current: Arc<AssertUnwindSafe<Mutex<Arc<Credentials>>>>,
+    source: Source,
     /// The error of the latest reload.
     refusal: Arc<Mutex<Option<TlsError>>>,
     mode: TlsMode,
 }
 
+#[derive(Clone)]
+enum Source {
+    Files(Arc<Renewal>),
+    Secret(Arc<Secrets>),
+}
+
 impl Tls {
+    /// Reads a secret that all nodes of the cluster share. Each node derives the cluster's certificate authority
+    /// from it, and issues its own certificate when it starts. Nothing expires.
+    ///
+    /// The file has a line of 64 random hexadecimal digits, as `openssl rand -hex 32` prints. Whoever
+    /// knows it can act as any node, so give each cluster its own.
+    ///
+    /// A change of the file takes effect at the next start. To replace the secret, the file may have a second line: the node proves itself with
+    /// the first secret, and admits peers with either. Restart all nodes with the new secret as the second line,
+    /// then with the lines swapped, and then with the new secret alone.
+    ///
+    /// # Errors
+    /// The file is unreadable, or does not hold one or two such lines.
+    pub fn from_secret_file(path: impl AsRef<Path>) -> Result<Self, TlsError> {
+        let secrets = Secrets::read(&absolute(path.as_ref()))?;
+        Ok(Self::new(Source::Secret(Arc::new(secrets))))
+    }
+
     /// Reads and checks three PEM files, which may be the same file:
     /// - `authorities`: the certificates of one or more certificate authorities;
     /// - `certificate`: this node's certificate, followed by those of any intermediate authorities;
@@ -90,22 +113,14 @@ impl Tls {
         certificate: impl AsRef<Path>,
         key: impl AsRef<Path>,
     ) -> Result<Self, TlsError> {
-        // Make the paths absolute, so that reloads still find the files if the process changes its working
-        // directory.
-        let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let [authorities, certificate, key] =
             [authorities.as_ref(), certificate.as_ref(), key.as_ref()].map(absolute);
-        Self::from_files(Files { authorities, certificate, key })
+        let renewal = Renewal::new(Files { authorities, certificate, key })?;
+        Ok(Self::new(Source::Files(Arc::new(renewal))))
     }
 
-    fn from_files(files: Files) -> Result<Self, TlsError> {
-        let current = Arc::new(Credentials::new(&files, files.read()?)?);
-        Ok(Self {
-            files: Arc::new(files),
-            current: Arc::new(AssertUnwindSafe(Mutex::new(current))),
-            refusal: Arc::default(),
-            mode: TlsMode::Require,
-        })
+    fn new(source: Source) -> Self {
+        Self { source, refusal: Arc::default(), mode: TlsMode::Require }
     }
 
     /// Sets the step of a roll-out. The default is [`TlsMode::Require`].
@@ -125,37 +140,27 @@ impl Tls {
     ///
     /// # Errors
     /// As [`from_pem_files`](Self::from_pem_files), or the new certificate names another node. The last valid files remain in use.
+    /// A secret file that has changed is an error too, because a new secret needs a restart.
     pub fn reload(&self) -> Result<(), TlsError> {
-        let outcome = self.replace_credentials();
+        let outcome = match &self.source {
+            Source::Files(renewal) => renewal.reload(),
+            Source::Secret(secrets) => secrets.require_unchanged(),
+        };
         *lock(&self.refusal) = outcome.clone().err();
         outcome
     }
 
-    fn replace_credentials(&self) -> Result<(), TlsError> {
-        // Read the files without holding the lock on `current`, so that a slow disk does not stall
-        // handshakes.
-        let (contents, old) = (self.files.read()?, self.credentials());
-        if contents == old.contents {
-            return Ok(());
+    fn renewal(&self) -> Option<&Arc<Renewal>> {
+        match &self.source {
+            Source::Files(renewal) => Some(renewal),
+            Source::Secret(_) => None,
         }
-        let new = Credentials::new(&self.files, contents)?;
-        if new.identity != old.identity {
-            return Err(TlsError::new(&self.files.certificate, name::mismatch(new.identity, old.identity)));
-        }
-        let mut current = lock(&self.current);
-        *current = Arc::new(new.succeed(&current));
-        event!(info, "reloaded {}", self.files.certificate.display());
-        Ok(())
-    }
-
-    fn credentials(&self) -> Arc<Credentials> {
-        Arc::clone(&lock(&self.current))
     }
 
     /// When the certificate chain in use expires, as the Unix time of its last valid second.
     #[cfg(feature = "raft")]
     pub(in crate::driver) fn expiry(&self) -> Option<u64> {
-        self.credentials().validity.map(|validity| validity.chain_end)
+        self.renewal()?.credentials().validity.map(|validity| validity.chain_end)
     }
 
     /// Whether the chain in use has expired.
@@ -170,66 +175,78 @@ impl Tls {
         lock(&self.refusal).as_ref().map(TlsError::to_string)
     }
 
-    pub(in crate::driver) fn validate(&self, own: Identity) -> Result<(), ConfigError> {
-        let (found, file) = (self.credentials().identity, self.files.certificate.display());
-        require!(found == own, "tls", "has the certificate {file}, which {}", name::mismatch(found, own));
-        Ok(())
-    }
-
-    /// Starts a thread that reloads the files, and reports their problems. It ends once the network `is_closed`.
-    pub(in crate::driver) fn watch(
-        self,
-        on_error: OnLinkError,
-        counters: Arc<Counters>,
-        is_closed: Arc<Monitor<bool>>,
-    ) -> io::Result<()> {
-        let name = format!("{}-tls", self.credentials().identity.node);
-        spawn_thread(name, move || {
-            let mut previous = Vec::new();
-            let mut reported = Vec::<(LinkError, Stopwatch)>::new();
-            while block_for(RELOAD_INTERVAL, is_closed.until(|is_closed| is_closed.then_some(()))).is_none() {
-                let problems = self.reload_and_check(&counters);
-                reported
-                    .retain(|(problem, at)| problems.contains(problem) && at.elapsed() < REMINDER_INTERVAL);
-                // Report a problem only if the previous check saw it too. A renewal writes the certificate
-                // and the key one after the other, so we may briefly see a mismatched pair.
-                for problem in problems.iter().filter(|problem| previous.contains(*problem)) {
-                    if reported.iter().all(|(known, _)| known != problem) {
-                        reported.push((problem.clone(), Stopwatch::start()));
-                        on_error.report(problem.clone());
-                    }
-                }
-                previous = problems;
+    /// The credentials of the node `own`. Fails if the certificate file belongs to another node.
+    fn keyring(&self, own: Identity) -> Result<Keyring, ConfigError> {
+        match &self.source {
+            Source::Files(renewal) => {
+                let (found, file) = (renewal.credentials().identity, renewal.files.certificate.display());
+                require!(
+                    found == own,
+                    "tls",
+                    "has the certificate {file}, which {}",
+                    name::mismatch(found, own)
+                );
+                Ok(Keyring::Files(Arc::clone(renewal)))
             }
-        })
-    }
-
-    fn reload_and_check(&self, counters: &Counters) -> Vec<LinkError> {
-        let refusal = self.reload().err();
-        if refusal.is_some() {
-            counters.tls_reloads_failed.increment();
+            Source::Secret(secret) => {
+                let credentials = secret.credentials(own).map_err(|error| ConfigError {
+                    field: "tls",
+                    problem: format!(
+                        "cannot issue a certificate ({error}): check the system's source of randomness"
+                    ),
+                })?;
+                Ok(Keyring::Derived(Arc::new(AssertUnwindSafe(Arc::new(credentials)))))
+            }
         }
-        let invalid = refusal.map(|error| {
-            LinkError::new(
-                LinkErrorKind::Reload,
-                None,
-                format!("{error}; the last valid files remain in use, and their authorities stay trusted"),
-            )
-        });
-        let expiring = self.credentials().expiry_warning().map(|warning| {
-            LinkError::new(
-                LinkErrorKind::Expiring,
-                None,
-                format!("{} {warning}", self.files.certificate.display()),
-            )
-        });
-        invalid.into_iter().chain(expiring).collect()
     }
+}
+
+/// Where a running node gets the credentials for each new connection.
+#[derive(Clone)]
+enum Keyring {
+    Files(Arc<Renewal>),
+    /// Derived from a secret at the start. Asserting unwind safety is sound because they never change.
+    Derived(Arc<AssertUnwindSafe<Arc<Credentials>>>),
+}
+
+impl Keyring {
+    fn credentials(&self) -> Arc<Credentials> {
+        match self {
+            Self::Files(renewal) => renewal.credentials(),
+            Self::Derived(credentials) => Arc::clone(&credentials.0),
+        }
+    }
+}
+
+/// Makes `path` absolute, so that reloads still find the file if the process changes its working directory.
+fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
+}
+
+/// Reads a file, and strips the byte order marks and the indentation that editors and templates sometimes add.
+fn read_lines(path: &Path) -> Result<Vec<String>, TlsError> {
+    let bytes = read_file(path).map_err(|error| {
+        // A script may pass the content of a file where its name belongs. The error must not repeat that.
+        let name = path.to_string_lossy();
+        let last = path.file_name().unwrap_or_default().to_string_lossy();
+        if name.contains("PRIVATE KEY") || last.split_whitespace().any(secret::resembles_secret) {
+            let problem = "looks like a key or a secret: put that into a file, and give the file's name";
+            return TlsError::new(Path::new("the file name"), problem);
+        }
+        TlsError::new(path, format!("cannot be read ({error}): check the path and its permissions"))
+    })?;
+    let text = String::from_utf8_lossy(&bytes);
+    Ok(text.lines().map(|line| line.trim_start_matches('\u{feff}').trim().to_owned()).collect())
 }
 
 impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Tls").field("files", &self.files).field("mode", &self.mode).finish_non_exhaustive()
+        let mut fields = f.debug_struct("Tls");
+        match &self.source {
+            Source::Files(renewal) => fields.field("files", &renewal.files),
+            Source::Secret(secrets) => fields.field("secret_file", &secrets.path),
+        };
+        fields.field("mode", &self.mode).finish_non_exhaustive()
     }
 }
 

@@ -58,6 +58,13 @@ pub(crate) fn bound_address(listener: &TcpListener) -> Option<SocketAddr> {
     listener.local_addr().ok()
 }
 
+/// Whether other hosts may be able to reach a socket that listens on `address`. No host reaches a simulated one.
+pub(in crate::driver) fn is_exposed(address: SocketAddr) -> bool {
+    if_simulated!(|_| false);
+    // `to_canonical` turns `::ffff:127.0.0.1` into the IPv4 address that it stands for.
+    !address.ip().to_canonical().is_loopback()
+}
+
 /// The most files that this process may have open. `None` if there is no limit.
 pub(crate) fn open_files_limit() -> Option<u64> {
     if_simulated!(|_| None);

@@ -117,6 +117,7 @@ impl Setup {
         let own = core::mem::replace(&mut setup.options, node.options);
         setup.options.runtime = own.runtime;
         setup.options.limits = own.limits;
+        setup.options.insecure |= own.insecure;
         // If TLS was configured on this setup but not on `node`, keep it. Replacing the options must not
         // silently turn it off.
         #[cfg(feature = "driver-tls")]

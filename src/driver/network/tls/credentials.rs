@@ -1,22 +1,21 @@
-//! Reads a node's PEM files, and verifies its certificate in the same way as its peers will. A mistake is
-//! then reported on the misconfigured node, with the name of the file, instead of as a failed handshake
+//! Builds a node's TLS configuration, and verifies its certificate in the same way as its peers will. A mistake
+//! is then reported on the misconfigured node, with the name of the file, instead of as a failed handshake
 //! elsewhere.
 
 use core::time::Duration;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WebPkiServerVerifier};
-use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{CertificateError, ClientConfig, Error, RootCertStore, ServerConfig};
 
-use super::{TlsError, name};
-use crate::driver::runtime::{Runtime, read_file};
+use super::{PemFile, TlsError, name};
+use crate::driver::runtime::Runtime;
 use crate::durable::Identity;
 
 const HOUR_SECONDS: u64 = 3600;
@@ -31,12 +30,12 @@ pub(super) struct Files {
     pub(super) key: PathBuf,
 }
 
-/// The text of the [`Files`], in their order.
-pub(super) type Contents = [String; 3];
+/// The contents of the [`Files`], in their order.
+pub(super) type Contents = [PemFile; 3];
 
 impl Files {
     pub(super) fn read(&self) -> Result<Contents, TlsError> {
-        Ok([read(&self.authorities)?, read(&self.certificate)?, read(&self.key)?])
+        Ok([PemFile::read(&self.authorities)?, PemFile::read(&self.certificate)?, PemFile::read(&self.key)?])
     }
 }
 
@@ -46,29 +45,10 @@ pub(super) fn wall_time() -> UnixTime {
     UnixTime::since_unix_epoch(Runtime::Threads.wall_time())
 }
 
-/// Reads a PEM file, and strips any byte order mark and indentation, which editors and templates sometimes
-/// add.
-fn read(path: &Path) -> Result<String, TlsError> {
-    let bytes = read_file(path).map_err(|error| {
-        TlsError::new(path, format!("cannot be read ({error}): check the path and its permissions"))
-    })?;
-    let text = String::from_utf8_lossy(&bytes);
-    let lines = text.lines().map(|line| line.trim_start_matches('\u{feff}').trim());
-    Ok(lines.flat_map(split_joined_markers).flat_map(|line| [line, "\n"]).collect())
-}
-
-/// Splits a line in which an `-----END` marker is directly followed by a `-----BEGIN` marker. That happens
-/// when a file without a final newline is concatenated with another, and the PEM parser would skip the second
-/// section.
-fn split_joined_markers(line: &str) -> impl Iterator<Item = &str> {
-    let joint = line.find("-----BEGIN ").filter(|_| line.starts_with("-----END "));
-    let (first, rest) = line.split_at(joint.unwrap_or(line.len()));
-    core::iter::once(first).chain(joint.map(|_| rest))
-}
-
-/// The TLS configuration built from one valid version of the PEM files.
+/// The TLS configuration built from one valid version of the PEM files, or from a secret.
 pub(super) struct Credentials {
-    pub(super) contents: Contents,
+    /// `None` if the credentials are derived from a secret.
+    pub(super) contents: Option<Contents>,
     pub(super) identity: Identity,
     pub(super) client: Arc<ClientConfig>,
     pub(super) server: Arc<ServerConfig>,
@@ -92,9 +72,9 @@ pub(super) struct Validity {
 
 impl Credentials {
     pub(super) fn new(files: &Files, contents: Contents) -> Result<Self, TlsError> {
-        let authorities = certificates(&files.authorities, &contents[0])?;
-        let chain = certificates(&files.certificate, &contents[1])?;
-        let key = private_key(&files.key, &contents[2])?;
+        let authorities = contents[0].certificates()?;
+        let chain = contents[1].certificates()?;
+        let key = contents[2].private_key()?;
         let verifiers = Verifiers::new(&authorities).map_err(|error| {
             TlsError::new(
                 &files.authorities,
@@ -121,7 +101,26 @@ impl Credentials {
         })?;
         let (client, server, is_trusted) =
             (Arc::new(client), Arc::new(server), Arc::new(AtomicBool::new(true)));
-        Ok(Self { contents, identity, client, server, is_trusted, authorities, validity })
+        Ok(Self { contents: Some(contents), identity, client, server, is_trusted, authorities, validity })
+    }
+
+    /// The credentials for a certificate that we have just issued ourselves, and that never expires.
+    pub(super) fn derived(
+        identity: Identity,
+        authorities: Vec<CertificateDer<'static>>,
+        certificate: CertificateDer<'static>,
+        key: PrivateKeyDer<'static>,
+    ) -> Result<Self, Box<dyn core::error::Error>> {
+        let (client, server) = Verifiers::new(&authorities)?.configure(vec![certificate], key)?;
+        Ok(Self {
+            contents: None,
+            identity,
+            client: Arc::new(client),
+            server: Arc::new(server),
+            is_trusted: Arc::new(AtomicBool::new(true)),
+            authorities,
+            validity: None,
+        })
     }
 
     /// Prepares these credentials to replace `old`. If they still trust all of the old authorities, existing
@@ -146,36 +145,6 @@ impl Credentials {
         let is_soon = left <= (last.saturating_sub(first) / 10).min(WARNING_SECONDS_MAX);
         is_soon.then(|| format!("{which}expires in {}: renew it", roughly(left)))
     }
-}
-
-fn certificates(path: &Path, text: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-    match found.map_err(|_| damaged(path))? {
-        found if found.is_empty() => Err(TlsError::new(
-            path,
-            "has no section BEGIN CERTIFICATE: check the order of the files, and convert DER or PKCS#12 to PEM",
-        )),
-        found => Ok(found),
-    }
-}
-
-fn private_key(path: &Path, text: &str) -> Result<PrivateKeyDer<'static>, TlsError> {
-    if ["BEGIN ENCRYPTED PRIVATE KEY", "Proc-Type: 4,ENCRYPTED"].iter().any(|mark| text.contains(mark)) {
-        return Err(TlsError::new(path, "has a password: remove it with `openssl pkey -in OLD -out NEW`"));
-    }
-    PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|error| match error {
-        pem::Error::NoItemsFound => TlsError::new(
-            path,
-            "has no section BEGIN PRIVATE KEY: check the order of the files, and convert DER or PKCS#12 to PEM",
-        ),
-        _ => damaged(path),
-    })
-}
-
-/// The error for a malformed PEM file. It omits the parser's own message, which could quote a line of the
-/// private key.
-fn damaged(path: &Path) -> TlsError {
-    TlsError::new(path, "has a PEM section that is incomplete or damaged: copy the file again")
 }
 
 /// The checks of certificates for both sides of a connection.

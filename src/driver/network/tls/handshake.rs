@@ -9,7 +9,8 @@ use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConnection, Error, ServerConnection};
 
 use super::credentials::explain;
-use super::{Session, Tls, TlsMode, name};
+use super::{Keyring, Session, TlsMode, name};
+use crate::config::ConfigError;
 use crate::driver::network::link_error::{LinkError, LinkErrorKind, OnLinkError};
 use crate::driver::network::options::Options;
 use crate::driver::network::stream::{Stream, is_timeout};
@@ -27,7 +28,8 @@ const HANDSHAKE_RECORD: u8 = 0x16;
 /// Secures the connections of one node.
 #[derive(Clone)]
 pub(in crate::driver::network) struct Handshaker {
-    tls: Tls,
+    keyring: Keyring,
+    mode: TlsMode,
     own: Identity,
     runtime: Runtime,
     timeout: Duration,
@@ -45,15 +47,20 @@ pub(in crate::driver::network) enum Opening {
 
 impl Handshaker {
     /// `None` for a node without TLS.
-    pub(in crate::driver::network) fn new(options: &Options, counters: &Arc<Counters>) -> Option<Self> {
-        Some(Self {
-            tls: options.tls.clone()?,
+    pub(in crate::driver::network) fn new(
+        options: &Options,
+        counters: &Arc<Counters>,
+    ) -> Result<Option<Self>, ConfigError> {
+        let Some(tls) = &options.tls else { return Ok(None) };
+        Ok(Some(Self {
+            keyring: tls.keyring(options.identity)?,
+            mode: tls.mode,
             own: options.identity,
             runtime: options.runtime.clone(),
             timeout: options.limits.handshake_timeout,
             counters: Arc::clone(counters),
             on_error: options.on_link_error.clone(),
-        })
+        }))
     }
 
     /// Runs the client side of the handshake with `peer`, unless our mode is to connect in plain text.
@@ -66,10 +73,10 @@ impl Handshaker {
         stream: &mut Stream<'_>,
         peer: NodeId,
     ) -> io::Result<()> {
-        if self.tls.mode == TlsMode::Accept {
+        if self.mode == TlsMode::Accept {
             return Ok(());
         }
-        let (credentials, expected) = (self.tls.credentials(), Identity { node: peer, ..self.own });
+        let (credentials, expected) = (self.keyring.credentials(), Identity { node: peer, ..self.own });
         let name = ServerName::try_from(name::of(expected)).map_err(io::Error::other)?;
         let tls = ClientConnection::new(Arc::clone(&credentials.client), name).map_err(io::Error::other)?;
         stream.session = Some(Box::new(Session::new(tls.into(), Arc::clone(&credentials.is_trusted))));
@@ -93,14 +100,14 @@ impl Handshaker {
         while !self.is_done(begun, stream.read(&mut first).await.and_then(require_bytes))? {}
         match first {
             [HANDSHAKE_RECORD] => {}
-            [byte] if self.tls.mode != TlsMode::Require => return Ok(Opening::Plain(byte)),
+            [byte] if self.mode != TlsMode::Require => return Ok(Opening::Plain(byte)),
             [byte] if byte == frame::MAGIC[0] => {
-                let text = "it is in plain text, but this node requires TLS: give that node a certificate and the mode `dial` or `require`";
+                let text = "it is in plain text, but this node requires TLS: give that node the secret or a certificate, and the mode `dial` or `require`";
                 return Err(refusal(LinkErrorKind::PlainText, text));
             }
             _ => return Err(refusal(LinkErrorKind::PlainText, "it is not TLS: this port is for nodes only")),
         }
-        let credentials = self.tls.credentials();
+        let credentials = self.keyring.credentials();
         let tls = ServerConnection::new(Arc::clone(&credentials.server)).map_err(io::Error::other)?;
         let session = Session::new(tls.into(), Arc::clone(&credentials.is_trusted));
         stream.session.insert(Box::new(session)).decrypt(&first)?;
@@ -164,8 +171,10 @@ impl Handshaker {
         other: Option<SocketAddr>,
     ) {
         let Some(cause) = error.get_ref() else { return };
-        let Some(cause) =
-            cause.downcast_ref::<LinkError>().cloned().or_else(|| cause.downcast_ref().map(describe))
+        let Some(cause) = cause
+            .downcast_ref::<LinkError>()
+            .cloned()
+            .or_else(|| cause.downcast_ref().map(|error| describe(error, &self.keyring)))
         else {
             return;
         };
@@ -191,8 +200,22 @@ fn wrong_certificate(problem: &str) -> io::Error {
     refusal(LinkErrorKind::WrongCertificate, &format!("its certificate {problem}"))
 }
 
-fn describe(error: &Error) -> LinkError {
+fn describe(error: &Error, keyring: &Keyring) -> LinkError {
+    const SAME_SECRET: &str = "give all nodes the same secret file and cluster id";
+    let has_secret = matches!(keyring, Keyring::Derived(_));
     let (kind, text) = match error {
+        Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature)
+            if has_secret =>
+        {
+            (
+                LinkErrorKind::WrongCertificate,
+                format!("it has another secret, or belongs to another cluster: {SAME_SECRET}"),
+            )
+        }
+        Error::AlertReceived(alert) if has_secret => (
+            LinkErrorKind::Handshake,
+            format!("the other side answered {alert:?}: see its reports, and {SAME_SECRET}"),
+        ),
         Error::InvalidCertificate(name @ CertificateError::NotValidForNameContext { .. }) => (
             LinkErrorKind::WrongCertificate,
             format!("{name}: check the address, and give each node its own certificate"),
