@@ -4,26 +4,20 @@ kind: ConfigMap
 metadata:
   name: kv
 data:
-  # The node id of each pod, and how the pod gets a store if it has none: `found`, `join` or `never`.
-  kv-0: 1 found
-  kv-1: 2 found
-  kv-2: 3 found
+  # The node id of each pod.
+  kv-0: "1"
+  kv-1: "2"
+  kv-2: "3"
   start: |
     set -eu
     # As process 1, the shell would otherwise lose a SIGTERM.
     trap 'exit 143' TERM
-    line=$(cat "/etc/kv/$POD")
-    id=${line%% *}
-    creation=${line##* }
+    id=$(cat "/etc/kv/$POD")
     dir=/var/lib/kv/data
     domain="kv-nodes.$NAMESPACE.svc"
     # These addresses are IPv4. Where pods have only IPv6, replace each 0.0.0.0 in this script by [::].
-    node="--id $id --dir $dir --listen 0.0.0.0:7000 --client 0.0.0.0:6379"
+    node="--id $id --listen 0.0.0.0:7000 --client 0.0.0.0:6379"
     node="$node --advertise $POD.$domain:7000 --advertise-client $POD.$domain:6379"
-    # The pod of recovery.yaml passes `recover` or `restore`.
-    if [ $# -gt 0 ]; then
-      exec kv "$@" $node
-    fi
     # These are the founders. Once the members have changed, the log overrides this list.
     peers=
     for ordinal in 0 1 2; do
@@ -31,18 +25,30 @@ data:
         peers="$peers --peer $((ordinal + 1))=kv-$ordinal.$domain:7000=kv-$ordinal.$domain:6379"
       fi
     done
-    if [ ! -e $dir/quorate.redb ]; then
-      case $creation in
-        found) kv init $node $peers ;;
-        join) kv init --join $node $peers ;;
-      esac
+    case ${1-} in
+      init)
+        if [ -e $dir ]; then
+          echo "$POD has a store already" >&2
+          exit 1
+        fi
+        # The waiting pod must not open the store before it is complete.
+        kv "$@" --dir $dir.new $node $peers
+        mv $dir.new $dir
+        exec sync ;;
+      # The pod of recovery.yaml passes `recover` or `restore`.
+      ?*) exec kv "$@" --dir $dir $node ;;
+    esac
+    # A pod never creates its own store. Otherwise the pods would found an empty cluster if all volumes were lost.
+    if [ ! -e $dir ]; then
+      echo "$POD has no store, and waits for one: see README.md for a new cluster, a new node, or a recovery"
+      until [ -e $dir ]; do sleep 1; done
     fi
-    # They have founded only cluster 1. A recovery founds another one, with one node.
+    # The founders have founded only cluster 1. A recovery founds another one, with one node.
     case $(kv verify $dir 2>&1) in
       *" of cluster-1:"*) ;;
       *" of cluster-"*) peers= ;;
     esac
-    exec kv node --metrics 0.0.0.0:9100 $node $peers
+    exec kv node --dir $dir --secret-file /run/kv/secret --metrics 0.0.0.0:9100 $node $peers
 ---
 # The names of the nodes. They must resolve before a node is ready, because readiness needs a leader.
 apiVersion: v1
@@ -66,7 +72,7 @@ spec:
   ports:
     - { name: clients, port: 6379 }
 ---
-# Without TLS, any program that reaches the port for nodes can act as one.
+# The secret keeps strangers out of the port for nodes. This also keeps them from flooding it with connections.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -159,7 +165,13 @@ spec:
           volumeMounts:
             - { name: store, mountPath: /var/lib/kv }
             - { name: config, mountPath: /etc/kv }
+            - { name: secret, mountPath: /run/kv, readOnly: true }
       volumes:
+        - name: secret
+          secret:
+            secretName: kv
+            defaultMode: 0440
+            items: [{ key: secret, path: secret }]
         - name: config
           configMap: { name: kv }
   volumeClaimTemplates:

@@ -21,9 +21,11 @@ impl Password {
     /// The password in `file`, or else in the environment, if there is one.
     pub(crate) fn load(file: Option<&Path>) -> Result<Option<Self>, String> {
         let (source, text) = match (file, env::var(VARIABLE)) {
+            // The error omits the path, because someone may have given the password itself.
             (Some(file), _) => (
-                format!("--password-file {}", file.display()),
-                fs::read_to_string(file).map_err(|error| error.to_string()),
+                "--password-file".to_owned(),
+                fs::read_to_string(file)
+                    .map_err(|error| format!("{error}; give the name of a readable file")),
             ),
             (None, Err(env::VarError::NotPresent)) => return Ok(None),
             (None, text) => (VARIABLE.to_owned(), text.map_err(|_| "it is not UTF-8".to_owned())),

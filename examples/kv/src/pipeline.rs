@@ -166,7 +166,7 @@ impl Pipeline {
                 Ok(request)
             };
         };
-        let is_right = self.password.as_ref().is_none_or(|expected| expected.matches(&password));
+        let is_right = self.password.as_ref().is_none_or(|expected| expected.matches(&password.0));
         let error = match user {
             None if self.password.is_none() => "ERR Client sent AUTH, but no password is set",
             _ if is_right && user.as_ref().is_none_or(|user| user == "default") => {

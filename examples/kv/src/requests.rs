@@ -23,7 +23,7 @@ pub(crate) enum Request {
     Auth {
         /// Absent in `AUTH PASSWORD`.
         user: Option<Bytes>,
-        password: Bytes,
+        password: Attempt,
         /// What to do if they are right.
         then: Box<Self>,
     },
@@ -31,6 +31,16 @@ pub(crate) enum Request {
     Exec,
     Discard,
     Quit,
+}
+
+/// The password that a client has sent. `Debug` does not show it.
+#[derive(PartialEq, Eq)]
+pub(crate) struct Attempt(pub(crate) Bytes);
+
+impl std::fmt::Debug for Attempt {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Attempt(..)")
+    }
 }
 
 /// A request about the connection or the node.
@@ -192,7 +202,7 @@ fn hello(words: &[Bytes]) -> Parsed {
                 rest
             }
             [option, user, password, rest @ ..] if is(option, "auth") => {
-                login = Some((Some(user.clone()), password.clone()));
+                login = Some((Some(user.clone()), Attempt(password.clone())));
                 rest
             }
             _ => return Err(Reply::error("ERR syntax error: the options of HELLO are AUTH and SETNAME")),
@@ -208,7 +218,7 @@ fn hello(words: &[Bytes]) -> Parsed {
 fn auth(words: &[Bytes]) -> Parsed {
     let ([password] | [_, password]) = words else { return reply(Reply::error("ERR syntax error")) };
     let user = (words.len() == 2).then(|| words[0].clone());
-    Ok(Request::Auth { user, password: password.clone(), then: Box::new(Request::Reply(Reply::OK)) })
+    Ok(Request::Auth { user, password: Attempt(password.clone()), then: Box::new(Request::Reply(Reply::OK)) })
 }
 
 fn select(words: &[Bytes]) -> Parsed {

@@ -59,7 +59,7 @@ impl fmt::Display for Malformed {
 }
 
 /// Splits a stream of bytes into requests. Each byte is scanned once, however the stream is cut into reads.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Requests {
     buffer: Vec<u8>,
     /// The start of the next request in `buffer`.
@@ -70,6 +70,13 @@ pub(crate) struct Requests {
     left: Option<usize>,
     /// Whether the client must still send the password.
     pub(crate) is_unauthenticated: bool,
+}
+
+/// Omits the buffer, which may hold a password.
+impl std::fmt::Debug for Requests {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Requests").field("bytes", &self.buffer.len()).finish_non_exhaustive()
+    }
 }
 
 impl Requests {

@@ -86,3 +86,16 @@ fn a_follower_catches_up_and_all_nodes_restart() {
     wait("readiness", || cluster.reply(0, "ready?").filter(|condition| condition == "ready"));
     assert!((0..3).all(|id| cluster.count(id) >= count));
 }
+
+/// No machine can bind 192.0.2.1, so a node that passes the rule fails at the next step.
+#[test]
+fn an_address_beyond_loopback_needs_an_explicit_choice() {
+    let cluster =
+        Cluster { directory: TempDir::new().unwrap(), addresses: vec!["192.0.2.1:7001".to_owned()] };
+    assert!(cluster.command("create", 0).status().unwrap().success());
+    let error = |options: &[&str]| {
+        String::from_utf8(cluster.command("run", 0).args(options).output().unwrap().stderr).unwrap()
+    };
+    assert!(error(&[]).contains("add --insecure"));
+    assert!(error(&["--insecure"]).contains("AddrNotAvailable"));
+}

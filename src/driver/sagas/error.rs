@@ -146,7 +146,7 @@ impl fmt::Display for Error {
             }
             Self::Encode { found, cause: EncodeError::Unreadable } => write!(
                 f,
-                "{found} cannot be stored: it does not read back; under serde's tag, untagged or flatten, store an IpAddr or Uuid \
+                "{found} cannot be stored: it does not read back, or is nested too deeply; under serde's tag, untagged or flatten, store an IpAddr or Uuid \
                  as a String; check other attributes and Setup::encoding; in a group, upgrade all nodes"
             ),
             Self::Encode { found, cause } => {

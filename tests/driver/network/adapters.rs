@@ -13,6 +13,7 @@ use quorate::id::{GroupId, NodeId};
 use tempfile::TempDir;
 
 use crate::authority::{Authority, Files};
+use crate::exposure::is_refused;
 use crate::fixture::{CLUSTER, Counter, all_write, block_on, eventually, listener, tokio_handle};
 
 const ONE: NodeId = NodeId(1);
@@ -33,6 +34,10 @@ enum Transport {
     ListenOn(SocketAddr),
     /// TCP, with a resolver that returns this for every name.
     Resolved(SocketAddr),
+    /// TCP without TLS, on an address beyond loopback that no machine can bind.
+    Exposed {
+        is_insecure: bool,
+    },
 }
 
 impl Site {
@@ -61,6 +66,11 @@ macro_rules! at {
             Transport::Link(network) => setup.with_link(network.link($site.me)),
             Transport::ListenOn(socket) => setup.listen_on(*socket),
             Transport::Resolved(_) => setup,
+            Transport::Exposed { is_insecure } => {
+                setup.$($options).+.tls = None;
+                let setup = setup.listen_on(([192, 0, 2, 1], 0).into());
+                if *is_insecure { setup.insecure() } else { setup }
+            }
         }
     }};
 }
@@ -106,6 +116,9 @@ fn sites<N: Debug>(start: impl Fn(&Site) -> Result<N, StartError>) -> [Site; 2] 
         let refusal = start(&site(ONE, transport)).unwrap_err().to_string();
         assert!(refusal.contains(&format!("on {own}:")) && refusal.contains("uses the port"), "{refusal}");
     }
+    assert!(is_refused(&start(&site(ONE, Transport::Exposed { is_insecure: false }))));
+    let unbound = start(&site(ONE, Transport::Exposed { is_insecure: true })).unwrap_err().to_string();
+    assert!(unbound.contains("cannot listen for other nodes on 192.0.2.1"), "{unbound}");
     let network = Transport::Link(MemoryNetwork::new());
     [ONE, TWO].map(|me| site(me, network.clone()))
 }

@@ -13,10 +13,13 @@ mod authority;
 #[cfg(feature = "tls")]
 mod certificate_files;
 mod descriptors;
+mod exposure;
 mod fixture;
 #[cfg(all(feature = "commit", feature = "coordination", feature = "tokio"))]
 mod lanes;
 mod link;
+#[cfg(feature = "tls")]
+mod secret;
 #[cfg(all(feature = "sharding", feature = "tokio"))]
 mod shards;
 #[cfg(feature = "tls")]

@@ -21,7 +21,7 @@ use crate::fixture::{CLUSTER, Host, Node, PATIENCE, all_write, eventually, stop}
 
 const PEER: NodeId = NodeId(3);
 
-fn start(host: &Host, others: &[Host], tls: Option<Tls>) -> Node {
+pub(crate) fn start(host: &Host, others: &[Host], tls: Option<Tls>) -> Node {
     let mut setup = host.setup(others);
     setup.options.tls = tls;
     host.start(setup)
@@ -194,7 +194,14 @@ fn a_skipped_round_is_reported_and_never_falls_back() {
 fn a_cluster_switches_to_tls_node_by_node_under_writes() {
     let (authority, hosts) = (Authority::new("root"), [1, 2, 3].map(Host::new));
     let files = hosts.each_ref().map(|host| authority.issue(host.id));
-    let nodes = hosts.each_ref().map(|host| Mutex::new(start(host, &hosts, None)));
+    let modes = [TlsMode::Accept, TlsMode::Dial, TlsMode::Require];
+    roll_out(&hosts, &modes.map(|mode| files.each_ref().map(|files| files.load().unwrap().with_mode(mode))));
+}
+
+/// Starts a cluster in plain text, and restarts it node by node for each of the `rounds`. Checks that all nodes
+/// can write after each restart, and that no write is lost. Returns the running nodes.
+pub(crate) fn roll_out(hosts: &[Host; 3], rounds: &[[Tls; 3]]) -> [Node; 3] {
+    let nodes = hosts.each_ref().map(|host| Mutex::new(start(host, hosts, None)));
     let node = |at: usize| nodes[at].lock().unwrap().clone();
     let (is_over, applied, unknown) = (AtomicBool::new(false), AtomicU64::new(0), AtomicU64::new(0));
     let write = || {
@@ -208,11 +215,10 @@ fn a_cluster_switches_to_tls_node_by_node_under_writes() {
         }
     };
     let switch = || {
-        for mode in [TlsMode::Accept, TlsMode::Dial, TlsMode::Require] {
+        for round in rounds {
             for at in 0..3 {
                 stop(&node(at));
-                let tls = files[at].load().unwrap().with_mode(mode);
-                *nodes[at].lock().unwrap() = start(&hosts[at], &hosts, Some(tls));
+                *nodes[at].lock().unwrap() = start(&hosts[at], hosts, Some(round[at].clone()));
                 all_write(&[0, 1, 2].map(node));
                 let before = applied.load(Ordering::SeqCst);
                 eventually("the writer goes on", || applied.load(Ordering::SeqCst) > before);
@@ -232,6 +238,7 @@ fn a_cluster_switches_to_tls_node_by_node_under_writes() {
         });
         assert_eq!(node.metrics().connections_plain, 0);
     }
+    [0, 1, 2].map(node)
 }
 
 #[test]

@@ -94,3 +94,17 @@ fn one_command_starts_three_nodes() {
     let have_exited = || FOUNDERS.into_iter().all(|node| TcpStream::connect(address(node)).is_err());
     launcher.wait("the nodes to exit", || have_exited().then_some(())).unwrap();
 }
+
+/// No machine can bind 192.0.2.1, so a node that passes the rule fails at the next step.
+#[test]
+fn an_address_beyond_loopback_needs_an_explicit_choice() {
+    let directory = TempDir::new().unwrap();
+    let store = directory.path().join("1.redb").display().to_string();
+    example_support::run(PROGRAM, ["create", &store]).unwrap();
+    for [peers, clients] in [["192.0.2.1:0", "127.0.0.1:0"], ["127.0.0.1:0", "192.0.2.1:0"]] {
+        let run = ["run", &store, "--id=1", "--address", peers, "--clients", clients];
+        assert!(example_support::run(PROGRAM, run).unwrap_err().contains("add --insecure"));
+        let insecure = run.into_iter().chain(["--insecure"]);
+        assert!(example_support::run(PROGRAM, insecure).unwrap_err().contains("cannot listen"));
+    }
+}

@@ -8,12 +8,15 @@ use std::process::Command;
 use crate::client::Connection;
 use crate::handshakes::replies;
 use crate::password::Password;
-use crate::processes::{Cluster, output, program, refused, wait};
+use crate::processes::{Cluster, free_ports, output, program, refused, wait};
 
-/// Restarts the only node with more options.
+/// Restarts the only node with more options, and with the secret that a password requires.
 fn restart(cluster: &mut Cluster, options: &[&str]) {
     cluster.kill(0);
     cluster.options = options.iter().map(|word| (*word).to_owned()).collect();
+    let secret = cluster.directory(0).with_extension("secret");
+    output("secret", &[&secret]);
+    cluster.options.push(format!("--secret-file={}", secret.display()));
     cluster.spawn(0);
     wait("the node", || Connection::open(cluster.clients()[0]).ok());
 }
@@ -48,6 +51,72 @@ fn nothing_runs_before_the_password() {
     let mut large = Connection::open(node).unwrap();
     large.stream.write_all(b"*2\r\n$4\r\nAUTH\r\n$500000\r\n").unwrap();
     assert!(format!("{:?}", large.reply()).contains("too big request before AUTH"));
+}
+
+#[test]
+fn a_password_requires_a_closed_port_for_nodes() {
+    let (mut cluster, directory) = (Cluster::new(1, free_ports(2)), tempfile::tempdir().unwrap());
+    cluster.init(0);
+    cluster.options = vec!["--password-file".to_owned(), file(directory.path(), "password", "secret")];
+    let error = refused(&cluster.args(0));
+    assert!(error.contains("--secret-file") && error.contains("--insecure"), "{error}");
+    cluster.options.push("--insecure".to_owned());
+    cluster.spawn(0);
+    await_log(&cluster, "clients at");
+}
+
+#[test]
+fn a_local_cluster_with_a_password_writes_its_own_secret() {
+    let (directory, base) = (tempfile::tempdir().unwrap(), free_ports(4));
+    let password = file(directory.path(), "password", "secret");
+    let dir = directory.path().join("cluster").display().to_string();
+    let running = example_support::Processes::new(program(), directory.path());
+    let port = base.to_string();
+    let args = ["cluster", "--nodes", "1", "--dir", &dir, "--port", &port, "--password-file", &password];
+    running.start("cluster", args).unwrap();
+    let node = ([127, 0, 0, 1], base + 1).into();
+    running.wait("the node", || Connection::open(node).ok()).unwrap();
+    wait("a write", || (replies(node, "AUTH secret, SET a 1") == "+OK +OK").then_some(()));
+    assert!(Path::new(&dir).join("secret").exists());
+}
+
+/// No machine can bind 192.0.2.1, so a node that passes the rule fails at the next step.
+#[test]
+fn clients_beyond_loopback_need_a_password() {
+    let (cluster, directory) = (Cluster::new(1, free_ports(2)), tempfile::tempdir().unwrap());
+    cluster.init(0);
+    let secret = directory.path().join("secret").display().to_string();
+    output("secret", &[&secret]);
+    let password = file(directory.path(), "password", "secret");
+    for (options, expected) in [
+        (&["--secret-file", &secret][..], "add --password-file"),
+        (&["--secret-file", &secret, "--password-file", &password], "cannot listen for clients"),
+        (&["--insecure"], "cannot listen for clients"),
+    ] {
+        let mut args = cluster.args(0);
+        let at = args.iter().position(|word| word == "--client").unwrap();
+        "192.0.2.1:6379".clone_into(&mut args[at + 1]);
+        args.extend(options.iter().map(|word| (*word).to_owned()));
+        let error = refused(&args);
+        assert!(error.contains(expected), "{options:?}: {error}");
+    }
+}
+
+#[test]
+fn the_files_for_clients_are_read_like_those_for_nodes() {
+    let (mut cluster, directory) = (Cluster::start(1), tempfile::tempdir().unwrap());
+    output("certificates --nodes 1 --out", &[directory.path()]);
+    let read = |name| fs::read_to_string(directory.path().join(name)).unwrap();
+    let untidy =
+        |name| file(directory.path(), name, &format!("\u{feff}{}", read(name).replace('\n', "\r\n  ")));
+    let text = read("node-1.key");
+    restart(&mut cluster, &["--client-cert", &untidy("node-1.pem"), "--client-key", &untidy("node-1.key")]);
+
+    file(directory.path(), "node-1.key", &text.replace('\n', " "));
+    await_log(&cluster, "with its line breaks. The previous files remain");
+    let (log, part) = (cluster.log(0), &text.lines().nth(2).unwrap()[..16]);
+    let as_bytes = format!("{:?}", part.as_bytes());
+    assert!(!log.contains(part) && !log.contains(as_bytes.trim_matches(['[', ']'])), "{log}");
 }
 
 #[test]
@@ -97,10 +166,10 @@ fn operators_need_the_authority_and_the_password() {
     expect(&["--client-ca", &first, "--password-file", &password], "invalid peer certificate");
     expect(&["--client-ca", &second, "--password-file", &password], "the cluster refuses");
     file("key", "");
-    await_log(&cluster, "name a PEM file with a private key. The previous files remain");
+    await_log(&cluster, "PKCS#12 to PEM. The previous files remain");
     expect(&["--client-ca", &second, "--password-file", &password], "the cluster refuses");
     cluster.kill(0);
-    assert!(refused(&cluster.args(0)).contains("name a PEM file with a private key"));
+    assert!(refused(&cluster.args(0)).contains("has no section BEGIN PRIVATE KEY"));
 }
 
 /// `chown` makes a key readable, and changes no time. A directory stands for the unreadable key, because root reads every file.

@@ -14,13 +14,13 @@ use crate::handshakes::replies;
 use crate::processes::{Cluster, free_ports, output, program, wait};
 
 #[test]
-fn a_pod_recovers_and_then_starts_without_the_founders() {
+fn a_pod_never_founds_by_itself_and_starts_after_a_recovery() {
     let directory = tempfile::tempdir().unwrap();
     let root = directory.path().display().to_string();
     let port = free_ports(7);
     let (_, script) = include_str!("../../deploy/statefulset.yaml").split_once("start: |\n").unwrap();
     let (script, _) = script.split_once("\n---").unwrap();
-    let mut script = script.replace("/etc/kv", &root).replace("/var/lib/kv", &root);
+    let mut script = script.replace("/etc/kv", &root).replace("/var/lib/kv", &root).replace("/run/kv", &root);
     for (theirs, ours) in [
         ("kv-$ordinal.$domain:7000", format!("127.0.0.1:$(({port} + 2 + ordinal))")),
         ("kv-$ordinal.$domain:6379", format!("127.0.0.1:$(({port} + 4 + ordinal))")),
@@ -34,11 +34,17 @@ fn a_pod_recovers_and_then_starts_without_the_founders() {
     let programs = program().parent().unwrap().display();
     let start = format!("{root}/start");
     fs::write(&start, format!("POD=kv-0 NAMESPACE=default PATH='{programs}':$PATH\n{script}")).unwrap();
-    fs::write(format!("{root}/kv-0"), "1 found").unwrap();
+    let (_, id) = include_str!("../../deploy/statefulset.yaml").split_once("  kv-0: ").unwrap();
+    fs::write(format!("{root}/kv-0"), id.lines().next().unwrap().trim_matches('"')).unwrap();
+    output("secret", &[format!("{root}/secret")]);
     let pods = Processes::new("sh", directory.path());
     let client = ([127, 0, 0, 1], port).into();
 
     pods.start(0, [&start]).unwrap();
+    pods.wait("a pod without a store", || pods.log(0).contains("has no store").then_some(())).unwrap();
+    assert!(!directory.path().join("data").exists());
+    example_support::run("sh", [&start, "init"]).unwrap();
+    assert!(example_support::run("sh", [&start, "init"]).unwrap_err().contains("has a store already"));
     pods.wait("a founder", || fields(client).filter(|info| info["voters"] == "1,2,3")).unwrap();
     pods.kill([0]);
 

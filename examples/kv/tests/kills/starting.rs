@@ -21,6 +21,12 @@ fn command_line_errors_name_the_wrong_argument() {
     assert!(matches!(parsed(node), Ok(Invocation::Node(_))));
     assert!(matches!(parsed(&node.replace("node", "init")), Ok(Invocation::Init(_))));
     assert!(matches!(parsed(&format!("{node} --peer 2=127.0.0.1:3=127.0.0.1:4")), Ok(Invocation::Node(_))));
+    let typed = "--peer 2=a:3=a:4,3=b:3=b:4 --max-disk-bytes 10G --compact-after 1MiB --max-backlog 2k";
+    let Ok(Invocation::Node(run)) = parsed(&format!("{node} {typed}")) else { panic!("{typed} is refused") };
+    assert_eq!(
+        (run.node.peers.len(), run.node.compact_after, run.node.clients.max_backlog),
+        (2, 1 << 20, 2000)
+    );
     for (line, expected) in [
         ("serve".to_owned(), "unrecognized subcommand 'serve'"),
         ("cluster --dir d --nodes 10".to_owned(), "10 is not in 1..=9"),
