@@ -2,15 +2,19 @@
 
 mod clients;
 mod cluster;
+mod password;
 
 use std::net::{SocketAddr, TcpListener};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{io, thread};
 
 use clap::Parser;
 use quorate::driver::service::Setup;
 use quorate_operator::{Command, Error, NodeArgs, NodeOptions, Run};
 use sqlite_bank::bank::{self, Bank, MIGRATIONS};
+
+use crate::clients::Admission;
+use crate::password::Password;
 
 /// A bank in SQLite, replicated on three nodes.
 #[derive(Parser)]
@@ -23,6 +27,9 @@ enum Cli {
         address: SocketAddr,
         #[arg(required = true)]
         request: Vec<String>,
+        /// A file with the password of the node.
+        #[arg(long, value_name = "FILE")]
+        password_file: Option<PathBuf>,
     },
     /// Runs a node, whose store `init`, `restore` or `recover` has created.
     Run(Node),
@@ -34,9 +41,12 @@ enum Cli {
 struct Node {
     #[command(flatten)]
     run: Run<Options>,
-    /// Where this node listens for clients. They are not authenticated.
+    /// Where this node listens for clients. Beyond loopback, it needs --password-file or --insecure.
     #[arg(long, value_name = "IP:PORT")]
     client: SocketAddr,
+    /// A file with the password that clients must send. The nodes then need --secret-file too.
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
     /// Stops once the standard input closes, so that the node never outlives its parent.
     #[arg(long)]
     stop_with_stdin: bool,
@@ -70,8 +80,9 @@ impl NodeOptions for Options {
 fn main() -> Result<(), Error> {
     match Cli::parse() {
         Cli::Cluster(cluster) => Ok(cluster.run()?),
-        Cli::Send { address, request } => {
-            let answer = clients::send(address, &request.join(" "));
+        Cli::Send { address, request, password_file } => {
+            let password = password_file.as_deref().map(Password::read).transpose()?;
+            let answer = clients::send(address, password.as_ref(), &request.join(" "));
             print!("{}", answer.map_err(|error| Error::Io(format!("ask {address}"), error))?);
             Ok(())
         }
@@ -81,11 +92,12 @@ fn main() -> Result<(), Error> {
 }
 
 fn run(node: &Node) -> Result<(), Error> {
+    let admission = admission(node)?;
     let listener = TcpListener::bind(node.client)
         .map_err(|error| Error::Io(format!("listen on --client {}", node.client), error))?;
     let mounted = node.run.start_on_disk::<Bank>(())?;
     let bank = mounted.node().clone();
-    thread::spawn(move || clients::serve(&listener, &bank));
+    thread::spawn(move || clients::serve(&listener, admission, &bank));
     // During a rolling upgrade, a migration may wait for the last node. The clients are served meanwhile.
     let bank = mounted.node().clone();
     thread::spawn(move || {
@@ -101,4 +113,24 @@ fn run(node: &Node) -> Result<(), Error> {
         });
     }
     mounted.join()
+}
+
+/// Decides which clients the node serves. It fails if strangers could reach the accounts through either port.
+fn admission(node: &Node) -> Result<Admission, Error> {
+    let password = node.password_file.as_deref().map(Password::read).transpose()?;
+    let options = &node.run.node;
+    if password.is_none() {
+        options.node.network().check_client_port(node.client, "--password-file")?;
+    }
+    let network = options.setup()?.options;
+    // Loopback is no exception here, because a password says that not all local users are trusted.
+    if password.is_some() && network.tls.is_none() && !network.insecure {
+        return Err(Error::Invalid(
+            "clients need a password, but anyone who reaches --address could act as a node without it: write a \
+             secret with `sqlite-bank secret FILE`, and give it to all nodes as --secret-file, or pass --insecure"
+                .to_owned(),
+        ));
+    }
+    let descriptors = network.max_clients().map_err(|error| error.to_string())?;
+    Ok(Admission::new(password, descriptors))
 }

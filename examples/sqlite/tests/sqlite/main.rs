@@ -1,6 +1,7 @@
 //! The example as real processes, and the driver of a state on disk within this process.
 
 mod check;
+mod clients;
 mod copies;
 mod duties;
 mod fixture;

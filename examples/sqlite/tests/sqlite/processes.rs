@@ -50,8 +50,13 @@ impl Cluster {
     }
 
     pub fn start_node(&self, node: u16) {
+        self.start_node_with(node, &[]);
+    }
+
+    pub fn start_node_with(&self, node: u16, options: &[&str]) {
         let client = format!("--client=127.0.0.1:{}", self.client_port(node));
-        self.processes.start(node, self.arguments(&["run", &client, "--stop-with-stdin"], node)).unwrap();
+        let command = [&["run", &client, "--stop-with-stdin"], options].concat();
+        self.processes.start(node, self.arguments(&command, node)).unwrap();
     }
 
     /// Runs a command that takes the options of `node`.
