@@ -10,18 +10,18 @@ use quorate::driver::service::Fallible;
 use quorate::raft::Index;
 use rusqlite::Connection;
 
-use crate::digest::Digest;
+use crate::digest::{ALL_ROWS_LEVEL, Digest};
 use crate::guards::Guards;
-use crate::temporary::TempStore;
 use crate::wal::Wal;
-use crate::{Pool, Predecessor, Refusal, Sql};
+use crate::{Pool, Predecessor, Refusal, Sql, temporary};
 
 const FILE: &str = "sqlite.db";
 const CACHED_STATEMENTS: usize = 256;
 
-/// Runs each time the database is opened. `auto_vacuum` comes first, because it has no effect once a table
-/// exists.
+/// Runs each time the database is opened. Without `fullfsync`, an fsync on macOS leaves the data in the cache of
+/// the drive. `auto_vacuum` has no effect once the file has a WAL or a table, so it comes before those.
 const SETUP: &str = "
+    PRAGMA fullfsync = ON;
     PRAGMA auto_vacuum = FULL;
     PRAGMA journal_mode = WAL;
     PRAGMA synchronous = NORMAL;
@@ -47,34 +47,42 @@ impl Database {
     ) -> Fallible<(Self, Pool, Option<Vec<u8>>)> {
         let name = predecessor.map_or(FILE, |predecessor| predecessor.file);
         refuse_other_database(directory, name)?;
+        temporary::prepare(directory)?;
         let file = directory.join(name);
         let mut connection = Connection::open(&file)?;
         connection.set_prepared_statement_cache_capacity(CACHED_STATEMENTS);
         connection.execute_batch(SETUP)?;
-        let temp_store = TempStore::choose(directory);
-        temp_store.configure(&connection)?;
+        temporary::configure(&connection)?;
         let stamp = match predecessor {
             Some(predecessor) => adopt(&connection, predecessor)?,
             None => connection.query_row("SELECT stamp FROM quorate_state", [], |row| row.get(0))?,
         };
         let guards = Guards::install(&mut connection)?;
-        let digest = Digest::load(&connection)?;
+        let digest = Digest::load(&connection, predecessor.is_some())?;
 
         // SQLite allows only one update hook per connection, so this one serves both the rowid guard and the
         // digest.
         let observer = guards.clone();
-        let sample = digest.sample();
+        let note_change = digest.observer();
         connection.update_hook(Some(move |_, _: &str, table: &str, rowid| {
             observer.check_rowid(rowid);
-            sample.note(table, rowid);
+            note_change(table, rowid);
         }))?;
 
-        let pool = Pool::new(file.clone(), temp_store);
+        let pool = Pool::new(file.clone());
         let wal = Wal::take_over(&mut connection, file, pool.copies())?;
         Ok((Self { connection, guards, digest, wal, has_predecessor: predecessor.is_some() }, pool, stamp))
     }
 
-    pub(crate) fn begin(&self) -> rusqlite::Result<()> {
+    pub(crate) fn begin(&mut self, level: u32) -> rusqlite::Result<()> {
+        // The level can also fall, because a restored cluster begins at level 0.
+        let covers_all_rows = level >= ALL_ROWS_LEVEL;
+        if covers_all_rows != self.digest.covers_all_rows() {
+            self.digest.set_covers_all_rows(&self.connection, covers_all_rows)?;
+            self.guards.set_deletes_row_by_row(covers_all_rows);
+            // That setting takes effect when a statement is compiled.
+            self.connection.flush_prepared_statement_cache();
+        }
         // Take the write lock up front, because even a reader may hold it for a moment. A deferred
         // transaction that has already read would fail with `SQLITE_BUSY` instead of waiting for it.
         self.run("BEGIN IMMEDIATE")
@@ -91,7 +99,9 @@ impl Database {
     ) -> Fallible<Result<R, Refusal>> {
         self.run("SAVEPOINT command")?;
         self.digest.begin_command();
-        let mut sql = Sql::new(&self.connection, &self.guards, index, version, self.has_predecessor);
+        let all_rows = self.digest.all_rows();
+        let mut sql =
+            Sql::new(&self.connection, &self.guards, all_rows, index, version, self.has_predecessor);
         let response = command(&mut sql);
         // FTS5 writes its index only when the savepoint is released. That can fail like any statement of the
         // command, so it goes through `judged` too.
@@ -113,9 +123,8 @@ impl Database {
             // A migration has changed the schema, or changed it and been rolled back. Either way, cached
             // statements may have the wrong columns.
             self.connection.flush_prepared_statement_cache();
-            self.digest.read_schema(&self.connection)?;
         }
-        self.digest.add_command(&self.connection, response.is_ok())?;
+        self.digest.end_command(&self.connection, response.is_ok(), has_migrated)?;
         Ok(response)
     }
 

@@ -74,6 +74,9 @@ pub(crate) struct Effects {
     /// The tables that were written or dropped, gained a foreign key, or lost an index. A foreign key needs a
     /// unique index on its parent, and the check fails without one.
     changed: BTreeSet<Name>,
+    /// The tables that were written, dropped or renamed, for the digest. A table that has one of these names
+    /// after the migration may have other rows than before.
+    written: BTreeSet<Name>,
     /// The tables that gained an index, for [`inspect_new_indices`](Self::inspect_new_indices).
     indexed: BTreeSet<Name>,
     /// Whether the migration did something whose effects we do not track, so that we must check all tables.
@@ -90,8 +93,11 @@ impl Effects {
             AuthAction::Insert { table_name }
             | AuthAction::Update { table_name, .. }
             | AuthAction::Delete { table_name }
-            | AuthAction::DropTable { table_name }
-            | AuthAction::DropIndex { table_name, .. } => _ = self.changed.insert(Name::new(table_name)),
+            | AuthAction::DropTable { table_name } => {
+                self.changed.insert(Name::new(table_name));
+                self.written.insert(Name::new(table_name));
+            }
+            AuthAction::DropIndex { table_name, .. } => _ = self.changed.insert(Name::new(table_name)),
             AuthAction::AlterTable { table_name, .. } => self.altering = Some(Name::new(table_name)),
             AuthAction::CreateIndex { table_name, .. } => _ = self.indexed.insert(Name::new(table_name)),
             // A new table is not in `CleanTables`, and neither is a table that refers to a missing one.
@@ -134,12 +140,17 @@ impl Effects {
     pub(crate) fn note_alteration(&mut self, table: &str, before: Option<Shape>, after: Option<Shape>) {
         let Some((before, after)) = before.zip(after) else {
             self.has_unknown_effect = true;
+            self.written.insert(Name::new(table));
             return;
         };
         self.has_unknown_effect |= after.columns != before.columns + 1;
         if after.key_columns != before.key_columns {
             self.changed.insert(Name::new(table));
         }
+    }
+
+    pub(crate) fn has_written(&self, table: &str) -> bool {
+        self.written.contains(&Name::new(table))
     }
 
     fn may_have_changed(&self, table: &Name) -> bool {
@@ -207,7 +218,7 @@ fn if_readable<T>(result: rusqlite::Result<T>) -> rusqlite::Result<Option<T>> {
 
 /// Runs `PRAGMA name(argument)`. We avoid table-valued functions such as `pragma_table_xinfo`, because the
 /// guards refuse them while a migration's statements run.
-fn pragma_rows<T>(
+pub(crate) fn pragma_rows<T>(
     connection: &Connection,
     name: &str,
     argument: &str,

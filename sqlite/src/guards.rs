@@ -48,6 +48,7 @@ struct State {
     violation: Option<Refusal>,
     /// The effects of the migration that is running.
     effects: Effects,
+    deletes_row_by_row: bool,
 }
 
 impl Guards {
@@ -64,6 +65,12 @@ impl Guards {
 
     pub(crate) fn set_scope(&self, scope: Option<Scope>) {
         lock(&self.0).scope = scope;
+    }
+
+    /// SQLite runs a `DELETE` without `WHERE` by freeing the table's pages, and then does not call the update
+    /// hook. This turns that shortcut off in commands, so that the digest learns of each deleted row.
+    pub(crate) fn set_deletes_row_by_row(&self, value: bool) {
+        lock(&self.0).deletes_row_by_row = value;
     }
 
     /// Runs `work`, and returns its result along with the first rule that it violated, if any.
@@ -109,7 +116,13 @@ impl Guards {
     }
 
     fn authorize(&self, context: AuthContext<'_>) -> Authorization {
-        let scope = lock(&self.0).scope;
+        let State { scope, deletes_row_by_row, .. } = *lock(&self.0);
+        // For a `DELETE`, `Ignore` only turns the shortcut off. It would make SQLite skip a `DROP TABLE`, which
+        // is reported as the same action, but only a migration may contain that.
+        let is_deletion = matches!(context.action, AuthAction::Delete { .. });
+        if is_deletion && deletes_row_by_row && scope == Some(Scope::Command) {
+            return Authorization::Ignore;
+        }
         if scope == Some(Scope::Migration) {
             self.with_effects(|effects| effects.note(context.action));
         }

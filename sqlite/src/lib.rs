@@ -81,8 +81,7 @@
 //! - The SQL of a command is in your program, and not in the log. To change its effect, add a variant with a new
 //!   [version](SqlStateMachine::version_of).
 //! - Rust's clocks, random numbers and hash orders cannot be refused. Versions of SQLite may differ too, for example in the digits of a
-//!   float. The digest reports such a divergence, if it affects the outcome of a command or one of its first 64 changed rows.
-//! - The digest omits `WITHOUT ROWID` tables, virtual tables and the rows of migrations. It does not search files for damage.
+//!   float. The [digest](#the-digest) reports such a divergence.
 //! - A damaged FTS5 index can cause a refusal at one node. SQLite gives it the same error as an index that lacks a deleted row.
 //! - The column that has the name of its FTS5 table is only for `MATCH` and FTS5's functions. Its own value differs between nodes.
 //! - A panic or an endless statement stops every node.
@@ -93,15 +92,29 @@
 //!     and then needs a higher id. A row that `OR IGNORE` skips can do that, and so can an update of
 //!     `sqlite_sequence`.
 //! - Only the SQLite that `rusqlite` bundles is supported. Do not link the system's library instead.
-//! - The [`Pool`] has no bound, so limit your concurrent queries.
-//! - Writes pause during each checkpoint of the WAL, which copies up to 64 MiB and fsyncs them.
+//! - The [`Pool`] runs up to 32 queries concurrently. Further ones wait for up to 30 s, and then fail.
+//! - Writes pause during each checkpoint of the WAL, which copies up to 64 MiB and fsyncs the database.
 //! - The WAL has up to 80 MiB. Writes then wait up to 3 s for older queries. A longer query, or a copy, lets the WAL grow further.
+//!
+//! # The digest
+//!
+//! The nodes compare a running hash over the outcome of each command, and over every row that it has inserted,
+//! updated or deleted. A node whose hash differs from that of a majority stops answering. The hash begins with
+//! the first migration.
+//!
+//! - It omits virtual tables, and does not search the files for corruption. So a corrupt value shows only once a
+//!   command changes its row, or copies it into another.
+//! - It omits two side effects: the rows that `REPLACE` removes to make way for its own, and the writes of a
+//!   trigger whose statement ends with `FAIL` before it has changed a row itself.
+//! - Below level 3 of the cluster, it covers only 64 rows of each command, and neither `WITHOUT ROWID` tables
+//!   nor migrations.
 //!
 //! # Temporary files
 //!
 //! A command saves the pages that it overwrites in a temporary file, and large sorts use such files too. So
 //! updating a whole table takes little memory, but free disk space of twice the table's size: once for that
-//! file, and once for the WAL. A node that runs out of space or file descriptors during a command stops.
+//! file, and once for the WAL. The digest needs up to three times the size of the changed rows' keys, and at
+//! least 50 bytes for each row. A node that runs out of space or file descriptors during a command stops.
 //!
 //! Each query through the [`Pool`] may need twice the size of the rows that it sorts. Allow that much space
 //! for each concurrent query, or the queries can fill the volume, and writes then get `DiskFull`.
@@ -116,7 +129,8 @@
 //! Set `SQLITE_TMPDIR` if a process runs several nodes and cannot write to `/tmp`. Otherwise, deleting the
 //! first node's directory leaves the other nodes without a directory for temporary files.
 //!
-//! If a node cannot create a temporary file when it opens its database, it uses memory instead.
+//! If a node cannot create a temporary file when it opens its database, it does not start. The directory's path
+//! must be UTF-8, and at most 400 bytes long.
 
 // | file | concern |
 // |---|---|
@@ -128,7 +142,7 @@
 // | `startup.rs` | a node submits its migrations |
 // | `refusal.rs` | the response to a command that is undone |
 // | `guards.rs` | the rules against divergence: of the text, of actions, and of functions |
-// | `digest.rs` | the running hash |
+// | `digest.rs` | the running hash, and which rows it covers |
 // | `wal.rs` | when the WAL moves into the database |
 // | `pool.rs` | queries and copies |
 // | `temporary.rs` | where temporary data goes |

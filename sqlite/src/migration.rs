@@ -24,7 +24,9 @@ impl Sql<'_> {
     /// A dropped table loses its indices, its triggers and its `AUTOINCREMENT` counter in `sqlite_sequence`, so restore those. The renaming
     /// fails while a view or another table's trigger names the dropped table: drop those first, and create them again.
     ///
-    /// # Cost of the check
+    /// # Cost
+    /// The digest reads all rows of each table that the migration creates, writes or renames.
+    ///
     /// Checking a table's foreign keys reads all of its rows. A table is skipped if the migration changes
     /// neither it nor a table that it refers to. A new index, or a new column without a key, does not count
     /// as a change.
@@ -43,13 +45,13 @@ impl Sql<'_> {
     ///
     /// # Errors
     /// As [`execute`](Self::execute). Also if an earlier number is missing, or if this one has run with another text. Each error
-    /// refuses the whole command, and leaves the number free.
+    /// refuses the whole command, and leaves the number free. If a statement fails, the refusal has its number in `text`, from 1.
     pub fn migrate(&mut self, number: u32, text: &str) -> Result<(), Refusal> {
         self.migrate_once(number, text).map_err(|refusal| self.end(refusal))
     }
 
     fn migrate_once(&mut self, number: u32, text: &str) -> Result<(), Refusal> {
-        let Self { connection, guards, .. } = *self;
+        let Self { connection, guards, all_rows, .. } = *self;
         let misfit =
             |problem: &str| Refusal::of_kind(RefusalKind::Migration, format!("migration {number} {problem}"));
         if self.judged(|| has_run(connection, number, text))? {
@@ -63,24 +65,29 @@ impl Sql<'_> {
             return Err(misfit(&format!("is out of order: submit migration {next} first")));
         }
 
+        let old_tables = self.judged(|| tables(connection))?;
         let clean = if number == 1 || self.has_predecessor {
             CleanTables::default()
         } else {
-            self.judged(|| CleanTables::read(connection, &tables(connection)?))?
+            self.judged(|| CleanTables::read(connection, &old_tables))?
         };
 
         self.has_migrated = true;
+        if let Some(all_rows) = all_rows {
+            self.judged(|| all_rows.begin_migration(connection))?;
+        }
+        let mut failed_statement = None;
         let executed = self.guarded(Scope::Migration, text, || {
             // Turn off foreign keys through the C API, because `PRAGMA foreign_keys` has no effect inside a
             // transaction.
             connection.set_db_config(SQLITE_DBCONFIG_ENABLE_FKEY, false)?;
-            let executed = execute_all(connection, guards, text);
+            let executed = execute_all(connection, guards, text, &mut failed_statement);
             connection.set_db_config(SQLITE_DBCONFIG_ENABLE_FKEY, true)?;
             executed
         });
         // Take the effects even after an error, or they would count for the next migration.
         let mut effects = guards.with_effects(take);
-        executed?;
+        executed.map_err(|refusal| self.name_statement(refusal, failed_statement))?;
         self.has_dropped_virtual_table |= effects.has_dropped_virtual_table;
         connection.flush_prepared_statement_cache();
         self.judged(|| effects.inspect_new_indices(connection))?;
@@ -92,6 +99,12 @@ impl Sql<'_> {
         }
         for trigger in self.judged(|| triggers(connection))? {
             check_trigger(&trigger)?;
+        }
+        if let Some(all_rows) = all_rows {
+            let is_new = |table: &str| old_tables.binary_search_by(|old| old.as_str().cmp(table)).is_err();
+            self.judged(|| {
+                all_rows.end_migration(connection, |table| is_new(table) || effects.has_written(table))
+            })?;
         }
         self.judged(|| connection.execute("INSERT INTO quorate_migration VALUES (?, ?)", (number, text)))
             .map(drop)
@@ -126,9 +139,18 @@ pub(crate) fn has_run(connection: &Connection, number: u32, text: &str) -> rusql
     Ok(stored.is_some_and(|stored| stored.lines().eq(text.lines())))
 }
 
-fn execute_all(connection: &Connection, guards: &Guards, text: &str) -> rusqlite::Result<()> {
+/// Executes the statements of `text`. If one of them fails or violates a rule, `current` keeps its number,
+/// from 1.
+fn execute_all(
+    connection: &Connection,
+    guards: &Guards,
+    text: &str,
+    current: &mut Option<usize>,
+) -> rusqlite::Result<()> {
     let mut statements = Batch::new(connection, text);
-    while let Some(mut statement) = statements.next()? {
+    for number in 1.. {
+        *current = Some(number);
+        let Some(mut statement) = statements.next()? else { break };
         let altered = guards.with_effects(Effects::take_altered_table);
         let before = altered.as_ref().map(|table| Shape::read(connection, table)).transpose()?;
         let mut rows = statement.query([])?;
@@ -140,9 +162,10 @@ fn execute_all(connection: &Connection, guards: &Guards, text: &str) -> rusqlite
         // The migration will be refused, so stop here. After a rowid that is too high, a later statement
         // could make SQLite report a full disk and roll back the transaction, which would stop every node.
         if guards.has_violation() {
-            break;
+            return Ok(());
         }
     }
+    *current = None;
     Ok(())
 }
 

@@ -1,52 +1,66 @@
 //! The pool of read-only connections. Queries, and copies of the whole database, use them concurrently with
 //! the writer.
 
+use std::collections::VecDeque;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::{self, SyncSender};
 use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
 
 use quorate::driver::service::Fallible;
 use rusqlite::backup::{Backup, StepResult};
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
-use rusqlite::{Connection, OpenFlags};
+use rusqlite::{Connection, OpenFlags, ffi};
 
 use crate::guards::creates_temporary_object;
-use crate::lock;
-use crate::temporary::TempStore;
+use crate::{lock, temporary};
 
-const MAX_IDLE_CONNECTIONS: usize = 32;
+/// Each connection takes two file descriptors, and more for a large sort. Without a limit, a burst of queries
+/// could take all of them, and the node would stop when it next needs a file.
+const MAX_CONNECTIONS: usize = 32;
+/// Borrowers that each hold a connection and ask for a second one could otherwise wait for each other for ever.
+const MAX_WAIT: Duration = Duration::from_secs(30);
 
 /// The read-only connections to the data of one node. `reader()` and `local_reader()` of the service return it.
 #[derive(Debug)]
 pub struct Pool {
     file: PathBuf,
-    temp_store: TempStore,
-    idle: Mutex<Vec<Connection>>,
+    slots: Mutex<Slots>,
     /// Each running `copy_into` holds a clone of this, so its reference count tells the writer whether a copy
     /// is in progress.
     copy_token: Arc<()>,
 }
 
+/// A borrower holds one of `MAX_CONNECTIONS` slots, and opens a connection only if none is idle.
+#[derive(Debug, Default)]
+struct Slots {
+    taken: usize,
+    idle: Vec<Connection>,
+    /// The borrowers that wait for a slot. A slot passes directly to the oldest, so that none of them starves.
+    waiting: VecDeque<SyncSender<()>>,
+}
+
 impl Pool {
-    /// Lends a connection, and opens one if none is idle. Up to 32 idle ones stay open.
-    ///
-    /// **Limit your concurrent queries**, for example with a semaphore, because the pool does not. Each
-    /// connection takes two file descriptors, and more for a large sort. If the process runs out of them,
-    /// queries fail, and the node stops when it next needs a file.
+    /// Lends one of 32 connections. If all are in use, it blocks until it is the caller's turn, for up to 30 s.
+    /// So on tokio, do not hold a connection across an `.await`, and run long queries in `spawn_blocking`.
     ///
     /// Each statement sees the latest data. For several that must see the same data, call [`Connection::unchecked_transaction`].
     /// Temporary objects and `ATTACH` are not authorized, because the next borrower would find them.
     ///
     /// # Errors
-    /// The file cannot be opened.
+    /// The file cannot be opened. The error has the code `SQLITE_BUSY` if no connection has become free.
     pub fn connection(&self) -> rusqlite::Result<PooledConnection<'_>> {
-        let idle = lock(&self.idle).pop();
-        let connection = idle.map_or_else(|| self.connect(), Ok)?;
-        Ok(PooledConnection { connection: Some(connection), pool: self })
+        self.take_slot()?;
+        // From here on, dropping `lent` frees the slot.
+        let mut lent = PooledConnection { connection: None, pool: self };
+        let idle = lock(&self.slots).idle.pop();
+        lent.connection = Some(idle.map_or_else(|| self.connect(), Ok)?);
+        Ok(lent)
     }
 
-    pub(crate) fn new(file: PathBuf, temp_store: TempStore) -> Self {
-        Self { file, temp_store, idle: Mutex::default(), copy_token: Arc::default() }
+    pub(crate) fn new(file: PathBuf) -> Self {
+        Self { file, slots: Mutex::default(), copy_token: Arc::default() }
     }
 
     pub(crate) fn copies(&self) -> Copies {
@@ -56,6 +70,8 @@ impl Pool {
     /// Copies the database into `directory` page by page, with SQLite's backup API. We avoid `VACUUM INTO`,
     /// because it reorders the schema, and with it the order in which triggers fire and indexes are
     /// considered.
+    ///
+    /// The copy takes no slot, so that a follower never waits for queries. The node makes at most two at a time.
     pub(crate) fn copy_into(&self, directory: &Path) -> Fallible {
         const ALL_PAGES: i32 = -1;
         let _running = Arc::clone(&self.copy_token);
@@ -71,14 +87,39 @@ impl Pool {
         }
     }
 
+    fn take_slot(&self) -> rusqlite::Result<()> {
+        let mut slots = lock(&self.slots);
+        if slots.taken < MAX_CONNECTIONS {
+            slots.taken += 1;
+            return Ok(());
+        }
+        let (sender, turn) = mpsc::sync_channel(1);
+        slots.waiting.push_back(sender);
+        drop(slots);
+        if turn.recv_timeout(MAX_WAIT).is_ok() {
+            return Ok(());
+        }
+        // Give up under the lock. Otherwise a slot could be passed to us after our last look, and be lost.
+        let _slots = lock(&self.slots);
+        let last_look = turn.try_recv();
+        drop(turn);
+        last_look.map_err(|_| {
+            let message = format!(
+                "all {MAX_CONNECTIONS} connections of the pool have been in use for {MAX_WAIT:?}: run fewer long \
+                 queries concurrently, and drop a connection before you ask for another"
+            );
+            rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_BUSY), Some(message))
+        })
+    }
+
     fn connect(&self) -> rusqlite::Result<Connection> {
         let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let mut connection = Connection::open_with_flags(&self.file, flags)?;
-        self.temp_store.configure(&connection)?;
+        temporary::configure(&connection)?;
         connection.authorizer(Some(|context: AuthContext<'_>| match context.action {
             // If the file name of an `ATTACH` is a bound parameter, rusqlite reports the action as `Unknown`,
             // so match that too.
-            AuthAction::Attach { .. } | AuthAction::Unknown { code: rusqlite::ffi::SQLITE_ATTACH, .. } => {
+            AuthAction::Attach { .. } | AuthAction::Unknown { code: ffi::SQLITE_ATTACH, .. } => {
                 Authorization::Deny
             }
             _ if creates_temporary_object(context) => Authorization::Deny,
@@ -117,12 +158,15 @@ impl Drop for PooledConnection<'_> {
     fn drop(&mut self) {
         // Close the connection instead of reusing it if it has an open transaction or an unfinished
         // statement, because the next borrower would see old data.
-        let Some(connection) = self.connection.take().filter(|it| it.is_autocommit() && !it.is_busy()) else {
-            return;
-        };
-        let mut idle = lock(&self.pool.idle);
-        if idle.len() < MAX_IDLE_CONNECTIONS {
-            idle.push(connection);
+        let reusable = self.connection.take().filter(|it| it.is_autocommit() && !it.is_busy());
+        let mut slots = lock(&self.pool.slots);
+        slots.idle.extend(reusable);
+        while let Some(next) = slots.waiting.pop_front() {
+            // This fails if that borrower has given up.
+            if next.try_send(()).is_ok() {
+                return;
+            }
         }
+        slots.taken -= 1;
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use std::{fmt, thread};
 
 use quorate::driver::service::{CommandGuard, DiskService, DiskStateMachine};
+use quorate::raft::Refusal::TooLarge;
 use quorate::replicated::{Cause, Error};
 
 use crate::migration::has_run;
@@ -58,6 +59,11 @@ fn submit<S: SqlStateMachine>(
             Cause::SessionExpired | Cause::ResponseNotRetained if sessions < MAX_SESSIONS => {
                 guard = None;
                 sessions += 1;
+            }
+            // `write_once` calls this outcome unknown, because an earlier attempt with the same number might
+            // have been smaller. Ours were all the same.
+            Cause::Refused(TooLarge { .. }) => {
+                return Err(MigrationError::Request(number, Error::NotApplied(*cause)));
             }
             _ if error.is_transient() && *cause != Cause::Stopped => thread::sleep(RETRY_PAUSE),
             _ => return Err(MigrationError::Request(number, error)),

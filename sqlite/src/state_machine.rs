@@ -21,8 +21,10 @@ pub trait SqlStateMachine: 'static {
 
     /// As [`DiskStateMachine::VERSION`]. The active one is [`Sql::version`].
     const VERSION: u32 = 0;
+    /// As [`DiskStateMachine::MIN_VERSION`].
+    const MIN_VERSION: u32 = 0;
     /// As [`DiskStateMachine::ENCODING`].
-    const ENCODING: Encoding = Encoding::Postcard;
+    const ENCODING: Encoding = Encoding::Checked;
     /// As [`DiskStateMachine::APPLICATION`].
     const APPLICATION: &'static str = "";
     /// Only for a cluster that began without this package.
@@ -84,6 +86,7 @@ impl<S: SqlStateMachine> DiskStateMachine for Sqlite<S> {
     type Options = ();
 
     const VERSION: u32 = S::VERSION;
+    const MIN_VERSION: u32 = S::MIN_VERSION;
     const ENCODING: Encoding = S::ENCODING;
     const APPLICATION: &'static str = S::APPLICATION;
 
@@ -93,7 +96,7 @@ impl<S: SqlStateMachine> DiskStateMachine for Sqlite<S> {
     }
 
     fn apply(&mut self, batch: Batch<S::Command>) -> Fallible<Vec<Self::Response>> {
-        self.database.begin()?;
+        self.database.begin(batch.level)?;
         let mut responses = Vec::with_capacity(batch.commands.len());
         for (index, command) in batch.commands {
             responses.push(self.database.execute(index, batch.version, |sql| S::execute(sql, command))?);

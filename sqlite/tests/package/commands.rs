@@ -62,12 +62,13 @@ fn each_difference_changes_the_digest_for_good() {
 /// Nodes of different releases compare this number.
 #[test]
 fn the_definition_of_the_digest_is_frozen() {
-    let mut fixture = Fixture::new("CREATE TABLE t (a, b, c, d, e)");
-    fixture
-        .run(&format!("{} INSERT INTO t SELECT n, 0.5, 'text', x'00', NULL FROM number", with_numbers(100)))
-        .unwrap();
-    fixture.run("DELETE FROM t WHERE a = 7").unwrap();
-    fixture.run("DELETE FROM missing").unwrap_err();
+    let mut fixture = Fixture::empty();
+    let mut apply = |command| fixture.apply_at(2, command);
+    apply(Command::Migrate(1, "CREATE TABLE t (a, b, c, d, e)".into())).unwrap();
+    let numbers = with_numbers(100);
+    apply(query(&format!("{numbers} INSERT INTO t SELECT n, 0.5, 'text', x'00', NULL FROM number"))).unwrap();
+    apply(query("DELETE FROM t WHERE a = 7")).unwrap();
+    apply(query("DELETE FROM missing")).unwrap_err();
     assert_eq!(fixture.digest(), 37_909_363_248_844_379);
 }
 

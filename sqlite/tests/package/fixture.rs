@@ -20,6 +20,8 @@ pub(crate) enum Command {
     MigrateNext(String),
     /// A query with one parameter.
     Bound(String, i64),
+    /// Executes several commands as one.
+    All(Vec<Command>),
 }
 
 pub(crate) const COUNTER: &str = "CREATE TABLE migrated AS SELECT 1 AS last";
@@ -41,6 +43,9 @@ impl SqlStateMachine for Interpreter {
             Command::Careless(texts) => {
                 let counts: Vec<_> = texts.iter().map(|text| sql.execute(text, []).ok()).collect();
                 Ok(format!("{counts:?}"))
+            }
+            Command::All(commands) => {
+                commands.into_iter().map(|command| Self::execute(sql, command)).collect()
             }
             Command::Regret(command) => Self::execute(sql, *command).and(Err(Refusal::new("regretted"))),
             Command::MigrateNext(text) => {
@@ -66,9 +71,13 @@ impl Fixture {
     /// `schema` is migration 1.
     #[track_caller]
     pub(crate) fn new(schema: &str) -> Self {
-        let mut fixture = Self::open(tempfile::tempdir().unwrap());
+        let mut fixture = Self::empty();
         fixture.migrate(1, schema).unwrap();
         fixture
+    }
+
+    pub(crate) fn empty() -> Self {
+        Self::open(tempfile::tempdir().unwrap())
     }
 
     fn open(directory: TempDir) -> Self {
@@ -90,6 +99,10 @@ impl Fixture {
 
     pub(crate) fn apply(&mut self, command: Command) -> Response {
         apply(&mut self.state, &[command]).unwrap().remove(0)
+    }
+
+    pub(crate) fn apply_at(&mut self, level: u32, command: Command) -> Response {
+        apply_at(&mut self.state, level, &[command]).unwrap().remove(0)
     }
 
     pub(crate) fn migrate(&mut self, number: u32, text: &str) -> Response {
@@ -118,7 +131,17 @@ pub(crate) fn careless(texts: &[&str]) -> Command {
 }
 
 pub(crate) fn apply(state: &mut State, commands: &[Command]) -> Fallible<Vec<Response>> {
-    state.apply(Batch::new((1..).map(Index).zip(commands.iter().cloned()).collect(), vec![1], 0))
+    state.apply(batch(commands))
+}
+
+pub(crate) fn apply_at(state: &mut State, level: u32, commands: &[Command]) -> Fallible<Vec<Response>> {
+    let mut batch = batch(commands);
+    batch.level = level;
+    state.apply(batch)
+}
+
+fn batch(commands: &[Command]) -> Batch<Command> {
+    Batch::new((1..).map(Index).zip(commands.iter().cloned()).collect(), vec![1], 0)
 }
 
 /// A table `number` with the values 1 to `count` in its column `n`, for the statement that follows.

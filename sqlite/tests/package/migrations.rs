@@ -41,6 +41,24 @@ fn a_failed_migration_leaves_no_trace() {
 }
 
 #[test]
+fn a_refusal_names_the_statement_of_the_migration() {
+    let mut fixture = Fixture::new(SCHEMA);
+    let before = "-- Two statements; then the wrong one.
+        CREATE TABLE a (v);;
+        CREATE TRIGGER b AFTER INSERT ON a BEGIN SELECT 1; SELECT ';'; END;";
+    for (wrong, kind) in [
+        ("CREATE TABLE c (v,)", RefusalKind::Statement),
+        ("INSERT INTO author VALUES (1, 'bob')", RefusalKind::Constraint),
+        ("SELECT random()", RefusalKind::Forbidden),
+        ("INSERT INTO author VALUES (9223372036854775807, 'bob')", RefusalKind::Forbidden),
+    ] {
+        let refusal = fixture.migrate(2, &format!("{before} {wrong}; SELECT 1")).unwrap_err();
+        assert!(refusal.to_string().starts_with("statement 3: "), "{refusal}");
+        assert_eq!(refusal.kind(), kind, "{refusal}");
+    }
+}
+
+#[test]
 fn migrations_run_once_and_in_order() {
     let mut fixture = Fixture::new(SCHEMA);
     fixture.migrate(1, &SCHEMA.replace('\n', "\r\n")).unwrap();

@@ -8,6 +8,7 @@ use std::time::Duration;
 use example_support::{free_ports, wait};
 use quorate::driver::service::{DiskService, DiskStateMachine, Setup};
 use quorate::id::{ClusterId, NodeId};
+use quorate::replicated::Error;
 use quorate_sqlite::rusqlite::Connection;
 use quorate_sqlite::{MigrationError, Refusal, Sql, SqlStateMachine, Sqlite, migrate};
 
@@ -65,6 +66,101 @@ fn a_row_that_differs_is_reported_once_a_command_changes_it() {
         (nodes.each_ref().map(|node| node.health().status.diverged.is_some()) == [false, false, true])
             .then_some(())
     });
+}
+
+fn alone(directory: &Path) -> Setup {
+    let setup = Setup::new(ClusterId(1), NodeId(1), [(NodeId(1), format!("127.0.0.1:{}", free_ports(1)))]);
+    setup.create(directory).unwrap();
+    setup
+}
+
+#[test]
+fn a_migration_that_is_too_large_is_known_not_to_have_run() {
+    let root = tempfile::tempdir().unwrap();
+    let directory = root.path().join("data");
+    let node = alone(&directory).start_on_disk::<State>(&directory, ()).unwrap();
+    let error = migrate(&node, &[&"SELECT 1;".repeat(150_000)], Command::Migrate).unwrap_err();
+    assert!(matches!(error, MigrationError::Request(1, Error::NotApplied(_))), "{error}");
+    assert!(error.to_string().contains("too large"), "{error}");
+}
+
+/// Defines a release of a program whose command is an enum `Command` with these variants. Each variant stores
+/// its name.
+macro_rules! release {
+    ($module:ident: $($variant:ident),+) => {
+        mod $module {
+            use quorate_sqlite::{Refusal, Sql, SqlStateMachine};
+
+            #[derive(Debug, serde::Serialize, serde::Deserialize)]
+            pub(super) enum Command { $($variant),+ }
+
+            pub(super) struct Account;
+
+            impl SqlStateMachine for Account {
+                type Command = Command;
+                type Response = u64;
+
+                fn execute(sql: &mut Sql<'_>, command: Command) -> Result<u64, Refusal> {
+                    sql.migrate(1, "CREATE TABLE t (v)")?;
+                    sql.execute("INSERT INTO t VALUES (?)", [format!("{command:?}")])
+                }
+            }
+        }
+    };
+}
+release!(first: Deposit, Withdraw);
+release!(inserted: Deposit, Refund, Withdraw);
+release!(appended: Deposit, Withdraw, Refund);
+
+/// Lets the first release withdraw, and `S` apply that command again, as after a power cut that the database
+/// has not survived. Returns what `S` has stored, or why its node has stopped.
+fn replayed_by<S: SqlStateMachine>() -> Result<Vec<String>, String> {
+    let root = tempfile::tempdir().unwrap();
+    let directory = root.path().join("data");
+    let setup = alone(&directory);
+    let node = setup.clone().start_on_disk::<Sqlite<first::Account>>(&directory, ()).unwrap();
+    wait("level 3", || (node.health().status.level >= 3).then_some(()));
+    node.write(first::Command::Withdraw).wait().unwrap().unwrap();
+    node.shutdown_now();
+    let _ = node.join();
+    drop(node);
+    for file in directory.join("quorate.state/1").read_dir().unwrap() {
+        std::fs::remove_file(file.unwrap().path()).unwrap();
+    }
+
+    let node = setup.start_on_disk::<Sqlite<S>>(&directory, ()).map_err(|error| error.to_string())?;
+    match node.reader().wait() {
+        Ok(pool) => Ok(rows(&pool.connection().unwrap(), "SELECT v FROM t").unwrap()),
+        Err(_) => {
+            node.shutdown_now();
+            Err(node.join().unwrap_err().to_string())
+        }
+    }
+}
+
+#[test]
+fn an_inserted_variant_is_rejected_rather_than_misread() {
+    assert_eq!(replayed_by::<appended::Account>().unwrap(), ["Withdraw"]);
+    let error = replayed_by::<inserted::Account>().unwrap_err();
+    assert!(error.contains("Command"), "{error}");
+}
+
+struct Retired;
+
+impl SqlStateMachine for Retired {
+    type Command = ();
+    type Response = ();
+    const VERSION: u32 = 5;
+    const MIN_VERSION: u32 = 4;
+
+    fn execute(_: &mut Sql<'_>, (): ()) -> Result<(), Refusal> {
+        Ok(())
+    }
+}
+
+#[test]
+fn the_node_learns_which_versions_the_program_implements() {
+    assert_eq!((Sqlite::<Retired>::MIN_VERSION, Sqlite::<Retired>::VERSION), (4, 5));
 }
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);

@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 use std::{env, thread};
 
-use quorate::driver::service::DiskStateMachine;
-use quorate_sqlite::rusqlite::Connection;
+use quorate::driver::service::{DiskStateMachine, Fallible};
+use quorate_sqlite::rusqlite::{Connection, ErrorCode};
 use quorate_sqlite::{Pool, PooledConnection};
 
-use crate::fixture::{Fixture, apply, careless, query, rows};
+use crate::fixture::{Fixture, State, apply, careless, query, rows};
 
 const SCHEMA: &str = "CREATE TABLE t (v); INSERT INTO t VALUES (0)";
 const MIB: u64 = 1 << 20;
@@ -30,6 +30,51 @@ fn a_borrower_leaves_nothing_to_the_next() {
     drop(begin_query(&fixture.pool));
     fixture.run("UPDATE t SET v = 1").unwrap();
     assert_eq!(fixture.read("SELECT v FROM t WHERE date('now') > '2000'"), "1");
+}
+
+#[test]
+fn the_33rd_borrower_waits_for_a_connection() {
+    let Fixture { pool, directory: _directory, .. } = Fixture::new(SCHEMA);
+    // These have open transactions, so they are closed instead of reused.
+    let mut lent: Vec<_> = (0..32).map(|_| begin_query(&pool)).collect();
+    thread::scope(|scope| {
+        let borrow = || rows(&pool.connection().unwrap(), "SELECT v FROM t").unwrap();
+        let waiting: Vec<_> = (0..8).map(|_| scope.spawn(borrow)).collect();
+        thread::sleep(Duration::from_millis(300));
+        assert!(!waiting.iter().any(|thread| thread.is_finished()));
+        State::checkpoint(&pool, tempfile::tempdir().unwrap().path()).unwrap();
+        lent.pop();
+        waiting.into_iter().for_each(|thread| assert_eq!(thread.join().unwrap(), ["0"]));
+    });
+}
+
+#[test]
+fn a_borrower_that_gives_up_loses_no_slot() {
+    let fixture = Fixture::new(SCHEMA);
+    let borrow_all = || (0..32).map(|_| fixture.pool.connection().unwrap()).collect::<Vec<_>>();
+    let lent = borrow_all();
+    let error = fixture.pool.connection().unwrap_err();
+    assert_eq!(error.sqlite_error_code(), Some(ErrorCode::DatabaseBusy));
+    assert!(error.to_string().contains("all 32 connections"), "{error}");
+    drop(lent);
+    borrow_all();
+}
+
+/// The guide's recipe.
+fn check_integrity(pool: &Pool) -> Fallible<String> {
+    let connection = pool.connection()?;
+    // The check of an FTS5 table trusts what the connection has cached, so drop that first.
+    connection.execute_batch("PRAGMA writable_schema = RESET")?;
+    Ok(connection.query_row("PRAGMA integrity_check", [], |row| row.get(0))?) // "ok"
+}
+
+#[test]
+fn a_sound_fts5_table_passes_the_integrity_check() {
+    let mut fixture = Fixture::new("CREATE VIRTUAL TABLE note USING fts5 (body)");
+    fixture.run("INSERT INTO note VALUES ('green tea')").unwrap();
+    assert_eq!(fixture.read("SELECT count(*) FROM note('tea')"), "1");
+    fixture.run("INSERT INTO note VALUES ('black tea')").unwrap();
+    assert_eq!(check_integrity(&fixture.pool).unwrap(), "ok");
 }
 
 /// A query can hold that lock for a moment.
@@ -99,22 +144,43 @@ fn a_long_query_does_not_pause_every_batch() {
     assert!(began.elapsed() < PAUSE * BATCHES);
 }
 
-/// The query prevents a checkpoint, which would sync too. The test runs itself again, under `strace`.
+/// The query prevents a checkpoint, which would sync too.
 #[test]
 fn a_sync_beside_a_query_reaches_the_disk() {
-    const MARK: &str = "BEFORE_AND_AFTER_THE_SYNC";
-    if env::var_os(MARK).is_some() {
+    assert_fsyncs_wal_between_marks(|| {
         let Fixture { mut state, pool, directory: _directory } = Fixture::new(SCHEMA);
         state.sync().unwrap();
         let _running = begin_query(&pool);
         apply(&mut state, &[query("UPDATE t SET v = 1")]).unwrap();
         eprintln!("{MARK}");
         state.sync().unwrap();
-        return eprintln!("{MARK}");
+        eprintln!("{MARK}");
+    });
+}
+
+#[test]
+fn the_wal_is_fsynced_before_a_checkpoint_is_due() {
+    assert_fsyncs_wal_between_marks(|| {
+        let Fixture { mut state, pool, directory: _directory } = Fixture::new(SCHEMA);
+        // The last connection to close makes a checkpoint, so keep another one open.
+        let _running = begin_query(&pool);
+        eprintln!("{MARK}");
+        apply(&mut state, &[query(&format!("UPDATE t SET v = zeroblob({})", 3 * MIB))]).unwrap();
+        drop(state);
+        eprintln!("{MARK}");
+    });
+}
+
+const MARK: &str = "BEFORE_AND_AFTER_THE_SYNC";
+
+/// Runs the current test again under `strace`, where it calls `test`, which prints `MARK` twice.
+fn assert_fsyncs_wal_between_marks(test: impl FnOnce()) {
+    if env::var_os(MARK).is_some() {
+        return test();
     }
     let mut strace = Command::new("strace");
     strace.args(["-f", "-y", "-e", "fsync,fdatasync"]).arg(env::current_exe().unwrap());
-    strace.args(["a_sync_beside_a_query_reaches_the_disk", "--nocapture"]).env(MARK, "1");
+    strace.args(["--exact", thread::current().name().unwrap(), "--nocapture"]).env(MARK, "1");
     let output = match strace.output() {
         Err(_) if env::var_os("CI").is_none() || !cfg!(target_os = "linux") => {
             return eprintln!("skipped: strace is not installed");

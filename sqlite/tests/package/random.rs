@@ -6,7 +6,7 @@ use std::ops::Range;
 use example_support::Random;
 use quorate::driver::service::DiskStateMachine;
 
-use crate::fixture::{COUNTER, Command, Fixture, apply, dump};
+use crate::fixture::{COUNTER, Command, Fixture, apply_at, dump};
 
 const COMMANDS: usize = 600;
 
@@ -40,6 +40,9 @@ const STATEMENTS: &[&str] = &[
     "INSERT INTO area VALUES (##, #, #)",
     "DELETE FROM area WHERE low > # AND high < #",
     "REPLACE INTO setting VALUES (#, date('2020-01-01', '+## days'))",
+    "UPDATE setting SET name = name + # WHERE name > #",
+    "DELETE FROM setting WHERE name < #",
+    "DELETE FROM audit",
     "INSERT INTO audit SELECT id FROM owner WHERE score > # AND name > 'n#' LIMIT 2",
     "INSERT INTO audit SELECT json(iif(id = #, '{', id)) FROM owner",
     "INSERT INTO audit SELECT strftime('%f', iif(id = #, 'now', id)) FROM owner",
@@ -65,6 +68,8 @@ const MIGRATIONS: &[&str] = &[
     "CREATE VIRTUAL TABLE f# USING fts5 (text)",
     "ALTER TABLE f# RENAME TO f#",
     "DROP TABLE f#",
+    "ALTER TABLE setting ADD COLUMN c# DEFAULT #",
+    "ALTER TABLE setting DROP COLUMN c#",
     "DELETE FROM owner WHERE id = #",
     "ANALYZE",
     "CREATE TABLE rebuilt (id INTEGER PRIMARY KEY, name UNIQUE, score CHECK (score < 40));
@@ -84,10 +89,11 @@ fn compare(seed: u64) {
     let mut outcomes = Vec::new();
     while outcomes.len() < COMMANDS {
         let batch: Vec<_> = (0..random.below(20)).map(|_| command(&mut random)).collect();
-        let responses =
-            apply(&mut disturbed.state, &batch).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+        let level = random.pick(&[2, 3, 3]);
+        let responses = apply_at(&mut disturbed.state, level, &batch)
+            .unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         for (command, response) in batch.into_iter().zip(responses) {
-            assert_eq!(steady.apply(command.clone()), response, "seed {seed}: {command:?}");
+            assert_eq!(steady.apply_at(level, command.clone()), response, "seed {seed}: {command:?}");
             outcomes.push(response.is_ok());
         }
         match random.below(6) {

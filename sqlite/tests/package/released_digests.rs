@@ -76,13 +76,41 @@ fn commands() -> Vec<Command> {
     ]
 }
 
+/// The digest after each command, at the level that `level` returns for the command's position.
+fn digests(level: impl Fn(usize) -> u32) -> Vec<u64> {
+    let mut fixture = Fixture::empty();
+    fixture.apply_at(level(0), Command::Migrate(1, SCHEMA.into())).unwrap();
+    let digest_after = |(position, command)| {
+        let _ = fixture.apply_at(level(position), command);
+        fixture.digest()
+    };
+    commands().into_iter().enumerate().map(digest_after).collect()
+}
+
 #[test]
-fn the_digest_of_0_1_4_is_frozen() {
-    let mut fixture = Fixture::new(SCHEMA);
-    let mut digests = Vec::new();
-    for command in commands() {
-        let _ = fixture.apply(command);
-        digests.push(fixture.digest());
+fn below_level_3_the_digest_is_that_of_0_1_4() {
+    for level in 0..3 {
+        assert_eq!(digests(|_| level), SAMPLED, "level {level}");
     }
-    assert_eq!(digests, SAMPLED);
+}
+
+#[test]
+fn the_digest_of_level_3_is_frozen() {
+    assert_eq!(digests(|_| 3).last(), Some(&0));
+}
+
+/// A node that has run at another level before must agree with one that has just started.
+#[test]
+fn a_change_of_level_leaves_nothing_behind() {
+    let mut steady = Fixture::new(SCHEMA);
+    let refill = query("INSERT INTO audit VALUES (1), (2)");
+    for command in commands() {
+        for level in [2, 3, 0] {
+            let mut started = steady.copied();
+            for command in [&refill, &command] {
+                assert_eq!(steady.apply_at(level, command.clone()), started.apply_at(level, command.clone()));
+                assert_eq!(steady.digest(), started.digest(), "level {level}: {command:?}");
+            }
+        }
+    }
 }

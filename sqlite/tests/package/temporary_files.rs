@@ -11,7 +11,7 @@ use quorate::raft::Index;
 use quorate_sqlite::rusqlite::Connection;
 use quorate_sqlite::{Refusal, Sql, SqlStateMachine, Sqlite};
 
-use crate::fixture::{Fixture, apply, query, rows, with_numbers};
+use crate::fixture::{Fixture, State, apply, query, rows, with_numbers};
 
 const ROOT: &str = "QUORATE_TEST_ROOT";
 const UPDATE: &str = "UPDATE t SET n = n + 1";
@@ -85,20 +85,36 @@ fn the_environment_can_choose_the_directory() {
     });
 }
 
+/// Why a database in `root` does not open.
+fn start_error(root: &Path) -> String {
+    fs::create_dir(root.join("1")).unwrap();
+    let error = State::open(&root.join("1"), &()).unwrap_err().to_string();
+    assert!(error.contains("SQLITE_TMPDIR"), "{error}");
+    error
+}
+
 #[test]
-fn a_directory_with_a_very_long_path_is_not_used() {
+fn a_directory_with_a_very_long_path_fails_the_start() {
     in_own_process(Some(&"directory/".repeat(49)), |root| {
-        assert_eq!(temporary_directories(&root.join("node")), [] as [PathBuf; 0]);
+        assert!(start_error(root).contains("longer than 400 bytes"));
     });
 }
 
 #[test]
-fn a_node_that_cannot_create_temporary_files_uses_memory() {
+fn a_missing_directory_fails_the_start() {
+    in_own_process(Some("chosen"), |root| {
+        fs::remove_dir(root.join("chosen")).unwrap();
+        assert!(start_error(root).contains("chosen (No such file"));
+    });
+}
+
+#[test]
+fn a_node_that_cannot_create_temporary_files_does_not_start() {
     in_own_process(None, |root| {
         // A process has write access to this directory, but cannot create a file in it.
         let own = Connection::open_in_memory().unwrap();
         own.pragma_update(None, "temp_store_directory", "/proc/self/fd").unwrap();
-        assert_eq!(temporary_directories(&root.join("node")), [] as [PathBuf; 0]);
+        assert!(start_error(root).contains("in /proc/self/fd"));
     });
 }
 
@@ -119,12 +135,29 @@ fn a_table_of_100_mb_is_updated_and_sorted_in_30_mb() {
     in_own_process(None, |_| {
         let mut fixture = Fixture::new(&table_of(25_600));
         fixture.migrate(2, "ALTER TABLE t ADD week; UPDATE t SET week = n / 7").unwrap();
+        fixture.run(UPDATE).unwrap();
         let sorted = "SELECT count(body) FROM (SELECT body FROM t ORDER BY -week LIMIT -1)";
         assert_eq!(fixture.read(sorted), "25600");
-        let status = fs::read_to_string("/proc/self/status").unwrap();
-        let peak = status.split_once("VmHWM:").unwrap().1.split_whitespace().next().unwrap();
-        assert!(peak.parse::<u32>().unwrap() < 30_000, "the peak is {peak} kB");
+        assert_peak_is_below_30_mb();
     });
+}
+
+#[test]
+fn the_digest_takes_100_mb_of_keys_in_30_mb() {
+    in_own_process(None, |_| {
+        let mut fixture = Fixture::new("CREATE TABLE t (k PRIMARY KEY, n) WITHOUT ROWID");
+        let numbers = with_numbers(12_800);
+        fixture.run(&format!("{numbers} INSERT INTO t SELECT format('%-4000d', n), n FROM number")).unwrap();
+        // Each row is noted under its old and its new key.
+        fixture.run(UPDATE).unwrap();
+        assert_peak_is_below_30_mb();
+    });
+}
+
+fn assert_peak_is_below_30_mb() {
+    let status = fs::read_to_string("/proc/self/status").unwrap();
+    let peak = status.split_once("VmHWM:").unwrap().1.split_whitespace().next().unwrap();
+    assert!(peak.parse::<u32>().unwrap() < 30_000, "the peak is {peak} kB");
 }
 
 #[test]

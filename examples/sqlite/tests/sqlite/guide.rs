@@ -6,6 +6,7 @@ fn the_guide_shows_code_that_is_tested() {
     let sources = [
         include_str!("../../../../sqlite/src/lib.rs"),
         include_str!("../../../../sqlite/tests/package/export.rs"),
+        include_str!("../../../../sqlite/tests/package/queries.rs"),
         include_str!("../../src/clients.rs"),
         include_str!("../../src/main.rs"),
         include_str!("check.rs"),

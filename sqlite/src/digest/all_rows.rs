@@ -1,0 +1,141 @@
+//! Finds every row that a command changes, for the digest from `ALL_ROWS_LEVEL` on.
+//!
+//! While the command runs, we note only the key of each changed row. At its end, we read each of these rows
+//! once, and add up their hashes. The sum therefore depends neither on the order in which a query plan visits
+//! the rows, nor on the values that a row had in between.
+//!
+//! SQLite's update hook reports rowids. It is not called for `WITHOUT ROWID` tables, so those get temporary
+//! triggers, which report the primary key. The pre-update hook would serve both kinds, but `rusqlite` offers it
+//! only through bindgen, so every user would need libclang to build this package.
+//!
+//! Neither way reports a row that `REPLACE` removes because of another unique column. We hash the row that
+//! replaces it.
+
+use std::sync::{Arc, Mutex};
+
+use rusqlite::Connection;
+use rusqlite::functions::FunctionFlags;
+use rusqlite::types::{Null, ValueRef};
+
+use super::keys::Keys;
+use super::table::{NOTE_FUNCTION, Table};
+use super::{quoted, table_names};
+use crate::lock;
+
+/// The state that the writer shares with its update hook and with the function that our triggers call. A query
+/// calls neither, so we may hold the lock while we read rows.
+#[derive(Clone)]
+pub(crate) struct AllRows {
+    changes: Arc<Mutex<Changes>>,
+    has_predecessor: bool,
+}
+
+#[derive(Default)]
+struct Changes {
+    /// The tables that we watch, sorted by name. A key names its table by the index in this list.
+    tables: Vec<Table>,
+    keys: Keys,
+    /// The sum over the rows of this command that we have already read.
+    sum: u64,
+}
+
+impl AllRows {
+    pub(super) fn install(connection: &Connection, has_predecessor: bool) -> rusqlite::Result<Self> {
+        const ANY_COUNT: i32 = -1;
+        let changes = Arc::<Mutex<Changes>>::default();
+        let shared = Arc::clone(&changes);
+        let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS;
+        connection.create_scalar_function(NOTE_FUNCTION, ANY_COUNT, flags, move |arguments| {
+            let table = arguments.get::<u32>(0)? as usize;
+            lock(&shared).keys.push(table, (1..arguments.len()).map(|index| arguments.get_raw(index)));
+            Ok(Null)
+        })?;
+        Ok(Self { changes, has_predecessor })
+    }
+
+    /// Begins to watch the current tables. Call `unwatch` first.
+    pub(super) fn watch(&self, connection: &Connection) -> rusqlite::Result<()> {
+        // The stamp of a `Predecessor` depends on how the node splits the log into batches.
+        let is_internal = |name: &str| {
+            name.starts_with("sqlite_")
+                || name.starts_with("quorate_")
+                || (self.has_predecessor && name.eq_ignore_ascii_case("stamp"))
+        };
+        let mut tables = Vec::new();
+        for name in table_names(connection)?.into_iter().filter(|name| !is_internal(name)) {
+            let table = Table::read(connection, name)?;
+            table.create_triggers(connection, tables.len())?;
+            tables.push(table);
+        }
+        lock(&self.changes).tables = tables;
+        Ok(())
+    }
+
+    pub(super) fn unwatch(&self, connection: &Connection) -> rusqlite::Result<()> {
+        lock(&self.changes).tables.clear();
+        // Ask SQLite which triggers exist, because rolling back a migration restores those that we dropped.
+        // The guards let the application create none.
+        let query = "SELECT name FROM sqlite_temp_schema WHERE type = 'trigger'";
+        let triggers: Vec<String> =
+            connection.prepare(query)?.query_map([], |row| row.get(0))?.collect::<Result<_, _>>()?;
+        for trigger in triggers {
+            connection.execute_batch(&format!("DROP TRIGGER temp.{}", quoted(&trigger)))?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn clear(&self) {
+        let mut changes = lock(&self.changes);
+        changes.keys = Keys::default();
+        changes.sum = 0;
+    }
+
+    pub(super) fn note_rowid(&self, table: &str, rowid: i64) {
+        let mut changes = lock(&self.changes);
+        let Ok(table) = changes.tables.binary_search_by(|it| it.name().cmp(table)) else { return };
+        let key = changes.tables[table].has_usable_key().then_some(ValueRef::Integer(rowid));
+        changes.keys.push(table, key);
+    }
+
+    /// How many changes we have noted, for [`forget_since`](Self::forget_since).
+    pub(crate) fn position(&self) -> usize {
+        lock(&self.changes).keys.len()
+    }
+
+    /// Forgets the changes of a statement that SQLite has rolled back. Which rows the statement had reached
+    /// by then depends on the query plan.
+    pub(crate) fn forget_since(&self, position: usize) {
+        lock(&self.changes).keys.truncate(position);
+    }
+
+    /// Reads the rows that have changed so far, because the migration may rename or drop their tables. We watch
+    /// nothing during the migration, where our triggers would get in the way of `ALTER TABLE`.
+    pub(crate) fn begin_migration(&self, connection: &Connection) -> rusqlite::Result<()> {
+        self.sum(connection)?;
+        self.unwatch(connection)
+    }
+
+    /// Reads all rows of the tables that the migration may have filled or changed, and watches the new schema.
+    pub(crate) fn end_migration(
+        &self,
+        connection: &Connection,
+        is_written: impl Fn(&str) -> bool,
+    ) -> rusqlite::Result<()> {
+        self.watch(connection)?;
+        let Changes { tables, sum, .. } = &mut *lock(&self.changes);
+        for table in tables.iter().filter(|table| is_written(table.name())) {
+            *sum = sum.wrapping_add(table.hash_all_rows(connection)?);
+        }
+        Ok(())
+    }
+
+    /// Reads the rows whose keys we have noted, and returns the sum of the command so far.
+    pub(super) fn sum(&self, connection: &Connection) -> rusqlite::Result<u64> {
+        let Changes { tables, keys, sum } = &mut *lock(&self.changes);
+        std::mem::take(keys).for_each_distinct(|table, key| {
+            *sum = sum.wrapping_add(tables[table].hash_row(connection, key)?);
+            Ok(())
+        })?;
+        Ok(*sum)
+    }
+}

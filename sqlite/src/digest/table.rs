@@ -1,0 +1,122 @@
+//! How the digest learns of a change in one table, and how it reads the changed row.
+
+use rusqlite::types::{ToSqlOutput, ValueRef};
+use rusqlite::{Connection, params_from_iter};
+
+use super::{Hash, quoted};
+use crate::foreign_keys::pragma_rows;
+
+/// Our triggers call this function with the index of their table, and then the key of a changed row.
+pub(super) const NOTE_FUNCTION: &str = "quorate_note";
+/// A column may have any of these names, and then hides the rowid.
+const ROWID_NAMES: [&str; 3] = ["_rowid_", "rowid", "oid"];
+/// SQLite limits the arguments of a function, and the depth of an expression. This is far below both limits.
+const MAX_KEY_COLUMNS: usize = 100;
+/// The value of `hidden` in `PRAGMA table_xinfo` for a generated column that is not stored.
+const VIRTUAL_COLUMN: u32 = 2;
+
+pub(super) struct Table {
+    name: String,
+    has_rowid: bool,
+    /// The quoted columns that identify a row. It is empty if we cannot look a row up, because columns hide the
+    /// rowid or the primary key is too wide. We then read the whole table whenever it changes.
+    key: Vec<String>,
+    select_all: String,
+    select_by_key: String,
+}
+
+impl Table {
+    pub(super) fn read(connection: &Connection, name: String) -> rusqlite::Result<Self> {
+        let columns: Vec<(String, u32)> =
+            pragma_rows(connection, "table_xinfo", &name, |row| Ok((row.get("name")?, row.get("hidden")?)))?;
+        // Given a table, this pragma describes the primary key of a `WITHOUT ROWID` table, and nothing for others.
+        let primary_key = pragma_rows(connection, "index_xinfo", &name, |row| {
+            row.get::<_, bool>("key")?.then(|| Ok((row.get("name")?, row.get("coll")?))).transpose()
+        })?;
+        let mut key: Vec<(String, String)> = primary_key.into_iter().flatten().collect();
+        let has_rowid = key.is_empty();
+        if has_rowid {
+            let is_free = |alias: &&str| !columns.iter().any(|(name, _)| name.eq_ignore_ascii_case(alias));
+            key.extend(ROWID_NAMES.into_iter().find(is_free).map(|alias| (alias.into(), "BINARY".into())));
+        } else if key.len() > MAX_KEY_COLUMNS {
+            key.clear();
+        }
+
+        // Virtual columns follow from the others, and computing one can fail.
+        let stored = columns.iter().filter(|(_, hidden)| *hidden != VIRTUAL_COLUMN);
+        let stored: Vec<_> = stored.map(|(name, _)| format!("quorate_row.{}", quoted(name))).collect();
+        let select_all = format!("SELECT {} FROM main.{} AS quorate_row", stored.join(", "), quoted(&name));
+        // The key may have another collation than its column, and only the key's lets SQLite use the index.
+        let condition = |(column, collation): &(String, String)| {
+            format!("quorate_row.{} = ? COLLATE {}", quoted(column), quoted(collation))
+        };
+        let conditions: Vec<_> = key.iter().map(condition).collect();
+        let select_by_key = format!("{select_all} WHERE {}", conditions.join(" AND "));
+        let key = key.iter().map(|(column, _)| quoted(column)).collect();
+        Ok(Self { name, has_rowid, key, select_all, select_by_key })
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(super) const fn has_usable_key(&self) -> bool {
+        !self.key.is_empty()
+    }
+
+    /// Lets a `WITHOUT ROWID` table report its changes under the number `index`. SQLite runs temporary triggers
+    /// before the application's, so a `RAISE(IGNORE)` in those cannot skip ours.
+    pub(super) fn create_triggers(&self, connection: &Connection, index: usize) -> rusqlite::Result<()> {
+        if self.has_rowid {
+            return Ok(());
+        }
+        let note = |row: &str| {
+            let key: String = self.key.iter().map(|column| format!(", {row}.{column}")).collect();
+            format!("SELECT {NOTE_FUNCTION}({index}{key});")
+        };
+        let table = quoted(&self.name);
+        for (event, body) in
+            [("INSERT", note("new")), ("UPDATE", note("old") + &note("new")), ("DELETE", note("old"))]
+        {
+            connection.execute_batch(&format!(
+                "CREATE TEMP TRIGGER quorate_{index}_{event} AFTER {event} ON main.{table} BEGIN {body} END"
+            ))?;
+        }
+        Ok(())
+    }
+
+    /// The hash of the row with this `key`, or of its absence.
+    pub(super) fn hash_row(&self, connection: &Connection, key: &[ValueRef<'_>]) -> rusqlite::Result<u64> {
+        if !self.has_usable_key() {
+            return self.hash_all_rows(connection);
+        }
+        let mut hash = self.seed();
+        key.iter().for_each(|value| hash.add_value(*value));
+        let mut query = connection.prepare_cached(&self.select_by_key)?;
+        let mut rows = query.query(params_from_iter(key.iter().copied().map(ToSqlOutput::Borrowed)))?;
+        if let Some(row) = rows.next()? {
+            hash.add_row(row)?;
+        }
+        Ok(hash.0)
+    }
+
+    /// The sum of the hashes of all rows, so that SQLite may return them in any order.
+    pub(super) fn hash_all_rows(&self, connection: &Connection) -> rusqlite::Result<u64> {
+        let seed = self.seed();
+        let mut sum = 0_u64;
+        let mut query = connection.prepare(&self.select_all)?;
+        let mut rows = query.query([])?;
+        while let Some(row) = rows.next()? {
+            let mut hash = seed;
+            hash.add_row(row)?;
+            sum = sum.wrapping_add(hash.0);
+        }
+        Ok(sum)
+    }
+
+    fn seed(&self) -> Hash {
+        let mut hash = Hash(0);
+        hash.add(self.name.as_bytes());
+        hash
+    }
+}

@@ -1,0 +1,186 @@
+//! The digest from level 3 on: it notices every changed row, and suspects no node whose data are right.
+
+use quorate_sqlite::rusqlite::Connection;
+
+use crate::fixture::{Command, Fixture, careless, query, with_numbers};
+
+/// Tables `t` with the columns `k` and `v`.
+const TABLES: &[&str] = &[
+    "CREATE TABLE t (k INTEGER PRIMARY KEY, v)",
+    "CREATE TABLE t (k UNIQUE, v, broken AS (json(iif(v = 'never', '{', 1))))",
+    "CREATE TABLE t (k UNIQUE, v, _rowid_, rowid)",
+    "CREATE TABLE t (k UNIQUE, v, _rowid_, rowid, oid)",
+    "CREATE TABLE t (k PRIMARY KEY, v) WITHOUT ROWID",
+    "CREATE TABLE t (v, k REAL, \"a\"\"b\" DEFAULT x'00', PRIMARY KEY (\"a\"\"b\", k DESC)) WITHOUT ROWID",
+    "CREATE TABLE t (k TEXT, v, PRIMARY KEY (k COLLATE NOCASE)) WITHOUT ROWID",
+];
+
+fn fill(count: u32) -> String {
+    format!("{} INSERT INTO t (k, v) SELECT n, n FROM number", with_numbers(count))
+}
+
+fn digest_after(schema: &str, command: Command) -> u64 {
+    let mut fixture = Fixture::new(schema);
+    fixture.apply(command).unwrap();
+    fixture.digest()
+}
+
+/// Whether `command` reveals that the `corruption` has happened to one of two databases.
+fn reveals(schema: &str, corruption: &str, command: &Command) -> bool {
+    let mut healthy = Fixture::new(schema);
+    let mut corrupt = healthy.copied();
+    Connection::open(corrupt.directory.path().join("sqlite.db")).unwrap().execute_batch(corruption).unwrap();
+    assert_eq!(healthy.digest(), corrupt.digest());
+    healthy.apply(command.clone()).unwrap();
+    corrupt.apply(command.clone()).unwrap();
+    healthy.digest() != corrupt.digest()
+}
+
+#[test]
+fn the_last_of_many_changed_rows_counts() {
+    for table in TABLES {
+        let schema = format!("{table}; {}", fill(100));
+        let with_last = |value: u32| {
+            let digest = |text: String| digest_after(&schema, query(&text));
+            [
+                digest(format!("UPDATE t SET v = iif(k = 99, {value}, 0)")),
+                digest(format!("UPDATE t SET k = k + 1000 * iif(k = 99, {value}, 1)")),
+                digest(format!("DELETE FROM t WHERE k + 0 != 98 + {value}")),
+                digest(format!("INSERT INTO t (k, v) SELECT k + 100, iif(k = 99, {value}, 0) FROM t")),
+            ]
+        };
+        assert!(with_last(1).iter().zip(with_last(2)).all(|(one, other)| *one != other), "{table}");
+    }
+}
+
+#[test]
+fn a_corrupt_row_shows_when_a_command_changes_it() {
+    for table in TABLES {
+        let schema = format!("{table}; {}", fill(100));
+        let corruption = "UPDATE t SET v = 1024 WHERE k = 99";
+        assert!(reveals(&schema, corruption, &query("UPDATE t SET v = v + 1")), "{table}");
+        assert!(reveals(&schema, "DELETE FROM t WHERE k = 99", &query("DELETE FROM t")), "{table}");
+    }
+}
+
+#[test]
+fn rows_of_triggers_cascades_and_or_fail_count() {
+    let schema = "
+        CREATE TABLE parent (id PRIMARY KEY CHECK (id < 4)) WITHOUT ROWID;
+        CREATE TABLE t (k PRIMARY KEY REFERENCES parent ON UPDATE CASCADE, v CHECK (k < 2 OR v = 0)) WITHOUT ROWID;
+        CREATE TRIGGER count AFTER INSERT ON parent BEGIN UPDATE t SET v = v + 1 WHERE k = 1; END;
+        CREATE TRIGGER skip AFTER UPDATE ON t BEGIN SELECT RAISE(IGNORE); END;
+        INSERT INTO parent VALUES (1), (2);
+        INSERT INTO t VALUES (1, 0), (2, 0)";
+    for text in [
+        "INSERT INTO parent VALUES (3)",
+        "UPDATE parent SET id = 0 WHERE id = 1",
+        "UPDATE OR FAIL t SET v = v + 1",
+    ] {
+        assert!(reveals(schema, "UPDATE t SET v = 7 WHERE k = 1", &careless(&[text])), "{text}");
+    }
+}
+
+#[test]
+fn the_rows_of_a_migration_count() {
+    for table in [TABLES[0], TABLES[4]] {
+        let schema = format!("{table}; {}; CREATE TABLE other (k, v)", fill(100));
+        let reveals = |text: &str| {
+            reveals(&schema, "UPDATE t SET v = 1024 WHERE k = 99", &Command::Migrate(2, text.into()))
+        };
+        assert!(reveals("UPDATE t SET v = v + 1"));
+        assert!(reveals("CREATE TABLE copy AS SELECT * FROM t; DROP TABLE t"));
+        assert!(reveals("CREATE TABLE new AS SELECT * FROM t; DROP TABLE t; ALTER TABLE new RENAME TO t"));
+        assert!(reveals("ALTER TABLE other RENAME TO old; CREATE TABLE other AS SELECT * FROM t"));
+        // These must not pause the writes to read a large table.
+        assert!(!reveals("ALTER TABLE t ADD w; CREATE TABLE IF NOT EXISTS t (k); DELETE FROM other"));
+    }
+}
+
+#[test]
+fn changes_around_a_migration_count() {
+    let schema = format!("{}; {}", TABLES[4], fill(3));
+    let update = query("UPDATE t SET v = v + 1");
+    // The new table comes first in the list of tables.
+    let migration = Command::Migrate(2, "CREATE TABLE a (k PRIMARY KEY) WITHOUT ROWID".into());
+    let refused = Command::Migrate(2, "DROP TABLE t; SELEC".into());
+    for steps in [vec![update.clone(), migration.clone()], vec![migration, update.clone()]] {
+        assert!(reveals(&schema, "UPDATE t SET v = 7", &Command::All(steps)));
+    }
+    let mut fixture = Fixture::new(&schema);
+    let mut other = fixture.copied();
+    for (fixture, value) in [(&mut fixture, 1), (&mut other, 2)] {
+        fixture.apply(refused.clone()).unwrap_err();
+        fixture.run(&format!("UPDATE t SET v = {value}")).unwrap();
+    }
+    assert_ne!(fixture.digest(), other.digest());
+}
+
+#[test]
+fn the_query_plan_does_not_count() {
+    // The trigger gives the total other values in between, depending on the order of the rows.
+    let rest = "
+        CREATE INDEX backwards ON t (v DESC);
+        CREATE TABLE total (name PRIMARY KEY, sum) WITHOUT ROWID;
+        CREATE TRIGGER add_up AFTER UPDATE ON t BEGIN
+            REPLACE INTO total SELECT 'all', coalesce(max(sum), 0) + new.v FROM total;
+            SELECT RAISE(ABORT, 'negative') WHERE new.v = -40;
+        END";
+    for table in TABLES {
+        let schema = format!("{table}; {}; {rest}", fill(100));
+        let ascending = "(SELECT k FROM t ORDER BY v) AS source";
+        let descending = "(SELECT k FROM t INDEXED BY backwards ORDER BY v DESC) AS source";
+        for value in ["2 * v", "-v"] {
+            let one_by_one = |key: u32| format!("UPDATE t SET v = 2 * v WHERE k = {key}");
+            let mut digests = Vec::new();
+            for source in [ascending, descending] {
+                let text = format!(
+                    "INSERT INTO t (k) SELECT k FROM {source} WHERE true ON CONFLICT DO UPDATE SET v = {value}"
+                );
+                digests.push(digest_after(&schema, careless(&[&text])));
+            }
+            // A statement that was rolled back counts as much as a query.
+            let texts = if value == "-v" { Vec::new() } else { (1..=100).map(one_by_one).collect() };
+            let expected = digest_after(&schema, Command::Careless(texts));
+            assert_eq!(digests, [expected; 2], "{table}: {value}");
+        }
+    }
+}
+
+#[test]
+fn a_deletion_counts_the_same_with_and_without_where() {
+    for table in TABLES {
+        let schema = format!("{table}; {}", fill(10));
+        let [all, each] =
+            ["DELETE FROM t", "DELETE FROM t WHERE v > 0"].map(|it| digest_after(&schema, query(it)));
+        assert_eq!(all, each, "{table}");
+    }
+}
+
+/// 200 keys of this table fit into memory, and 400 do not.
+#[test]
+fn keys_count_the_same_in_memory_and_in_a_file() {
+    let schema = format!(
+        "CREATE TABLE t (k PRIMARY KEY, n, v CHECK (v < 9 OR n < 599)) WITHOUT ROWID;
+         {} INSERT INTO t SELECT format('%04000d', n), n, 0 FROM number",
+        with_numbers(600)
+    );
+    let digest = |texts: &[&str]| digest_after(&schema, careless(texts));
+    let few = "UPDATE t SET v = 1 WHERE n <= 50";
+    let last = "UPDATE t SET v = 2 WHERE n = 600";
+    let expected = digest(&[few, last]);
+    assert_eq!(digest(&[few, few, few, few, few, last]), expected);
+    assert_eq!(digest(&[few, "UPDATE t SET v = 9", last]), expected);
+    assert_ne!(digest(&["UPDATE t SET v = 1"]), digest(&["UPDATE t SET v = iif(n = 300, 2, 1)"]));
+}
+
+#[test]
+fn a_very_wide_key_stops_no_node() {
+    let columns = (0..1500).map(|number| format!("c{number}"));
+    let key = columns.clone().collect::<Vec<_>>().join(", ");
+    let columns = columns.map(|column| format!("{column} DEFAULT 0, ")).collect::<String>();
+    let schema = format!("CREATE TABLE t ({columns} PRIMARY KEY ({key})) WITHOUT ROWID");
+    let insert =
+        |value: u32| digest_after(&schema, query(&format!("INSERT INTO t (c1499) VALUES ({value})")));
+    assert_ne!(insert(1), insert(2));
+}
