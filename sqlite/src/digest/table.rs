@@ -1,6 +1,6 @@
 //! How the digest learns of a change in one table, and how it reads the changed row.
 
-use rusqlite::types::{ToSqlOutput, ValueRef};
+use rusqlite::types::ValueRef;
 use rusqlite::{Connection, params_from_iter};
 
 use super::{Hash, quoted};
@@ -37,7 +37,7 @@ impl Table {
         let has_rowid = key.is_empty();
         if has_rowid {
             let is_free = |alias: &&str| !columns.iter().any(|(name, _)| name.eq_ignore_ascii_case(alias));
-            key.extend(ROWID_NAMES.into_iter().find(is_free).map(|alias| (alias.into(), "BINARY".into())));
+            key.extend(ROWID_NAMES.into_iter().find(is_free).map(|alias| (alias.to_owned(), "BINARY".to_owned())));
         } else if key.len() > MAX_KEY_COLUMNS {
             key.clear();
         }
@@ -93,7 +93,7 @@ impl Table {
         let mut hash = self.seed();
         key.iter().for_each(|value| hash.add_value(*value));
         let mut query = connection.prepare_cached(&self.select_by_key)?;
-        let mut rows = query.query(params_from_iter(key.iter().copied().map(ToSqlOutput::Borrowed)))?;
+        let mut rows = query.query(params_from_iter(key))?;
         if let Some(row) = rows.next()? {
             hash.add_row(row)?;
         }

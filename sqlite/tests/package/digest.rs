@@ -123,7 +123,7 @@ fn the_query_plan_does_not_count() {
         CREATE INDEX backwards ON t (v DESC);
         CREATE TABLE total (name PRIMARY KEY, sum) WITHOUT ROWID;
         CREATE TRIGGER add_up AFTER UPDATE ON t BEGIN
-            REPLACE INTO total SELECT 'all', coalesce(max(sum), 0) + new.v FROM total;
+            INSERT INTO total VALUES ('all', new.v) ON CONFLICT DO UPDATE SET sum = sum + new.v;
             SELECT RAISE(ABORT, 'negative') WHERE new.v = -40;
         END";
     for table in TABLES {

@@ -68,17 +68,20 @@ fn a_row_that_differs_is_reported_once_a_command_changes_it() {
     });
 }
 
-fn alone(directory: &Path) -> Setup {
+/// Starts a cluster of one node, and creates its store if `directory` is missing.
+fn start_alone<D: DiskStateMachine<Options = ()>>(directory: &Path) -> Result<DiskService<D>, String> {
     let setup = Setup::new(ClusterId(1), NodeId(1), [(NodeId(1), format!("127.0.0.1:{}", free_ports(1)))]);
-    setup.create(directory).unwrap();
-    setup
+    if !directory.exists() {
+        setup.create(directory).unwrap();
+    }
+    setup.start_on_disk(directory, ()).map_err(|error| error.to_string())
 }
 
 #[test]
 fn a_migration_that_is_too_large_is_known_not_to_have_run() {
     let root = tempfile::tempdir().unwrap();
     let directory = root.path().join("data");
-    let node = alone(&directory).start_on_disk::<State>(&directory, ()).unwrap();
+    let node = start_alone::<State>(&directory).unwrap();
     let error = migrate(&node, &[&"SELECT 1;".repeat(150_000)], Command::Migrate).unwrap_err();
     assert!(matches!(error, MigrationError::Request(1, Error::NotApplied(_))), "{error}");
     assert!(error.to_string().contains("too large"), "{error}");
@@ -117,8 +120,7 @@ release!(appended: Deposit, Withdraw, Refund);
 fn replayed_by<S: SqlStateMachine>() -> Result<Vec<String>, String> {
     let root = tempfile::tempdir().unwrap();
     let directory = root.path().join("data");
-    let setup = alone(&directory);
-    let node = setup.clone().start_on_disk::<Sqlite<first::Account>>(&directory, ()).unwrap();
+    let node = start_alone::<Sqlite<first::Account>>(&directory).unwrap();
     wait("level 3", || (node.health().status.level >= 3).then_some(()));
     node.write(first::Command::Withdraw).wait().unwrap().unwrap();
     node.shutdown_now();
@@ -128,7 +130,7 @@ fn replayed_by<S: SqlStateMachine>() -> Result<Vec<String>, String> {
         std::fs::remove_file(file.unwrap().path()).unwrap();
     }
 
-    let node = setup.start_on_disk::<Sqlite<S>>(&directory, ()).map_err(|error| error.to_string())?;
+    let node = start_alone::<Sqlite<S>>(&directory)?;
     match node.reader().wait() {
         Ok(pool) => Ok(rows(&pool.connection().unwrap(), "SELECT v FROM t").unwrap()),
         Err(_) => {

@@ -34,7 +34,7 @@ fn a_borrower_leaves_nothing_to_the_next() {
 
 #[test]
 fn the_33rd_borrower_waits_for_a_connection() {
-    let Fixture { pool, directory: _directory, .. } = Fixture::new(SCHEMA);
+    let Fixture { state: _state, pool, directory: _directory } = Fixture::new(SCHEMA);
     // These have open transactions, so they are closed instead of reused.
     let mut lent: Vec<_> = (0..32).map(|_| begin_query(&pool)).collect();
     thread::scope(|scope| {
