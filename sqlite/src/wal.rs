@@ -25,7 +25,7 @@ use crate::pool::Copies;
 /// We checkpoint once the WAL is twice the size of the database, but not below this size, and at the latest
 /// at `MAX_INTERVAL_BYTES`.
 const MIN_INTERVAL_BYTES: u64 = 4 << 20;
-const MAX_INTERVAL_BYTES: u64 = 64 << 20;
+const MAX_INTERVAL_BYTES: u64 = 32 << 20;
 /// How much the WAL grows between two fsyncs in the background.
 const FSYNC_INTERVAL_BYTES: u64 = 2 << 20;
 /// Once the WAL has this size, we pause the writes and wait for running queries to finish, so that it can be
@@ -69,7 +69,7 @@ impl Wal {
         let page_bytes = read_number(connection, "PRAGMA page_size")?;
         let mut wal_file = database_file.clone();
         wal_file.as_mut_os_string().push("-wal");
-        let fsync = BackgroundFsync::default();
+        let fsync = BackgroundFsync::open(&wal_file)?;
         Ok(Self { database_file, wal_file, page_bytes, pages, pause_at_bytes: PAUSE_AT_BYTES, copies, fsync })
     }
 
@@ -78,7 +78,7 @@ impl Wal {
         if used_bytes < PAUSE_AT_BYTES {
             self.pause_at_bytes = PAUSE_AT_BYTES;
         }
-        self.fsync.start_if_due(&self.wal_file, used_bytes)?;
+        self.fsync.start_if_due(used_bytes)?;
         if used_bytes < MIN_INTERVAL_BYTES || self.copies.is_any_running() {
             return Ok(());
         }
@@ -120,15 +120,22 @@ impl Wal {
 
 /// Fsyncs the WAL on another thread. That thread must not open the database file, because closing any
 /// descriptor of a file releases the POSIX locks that SQLite holds on it. SQLite holds none on the WAL.
-#[derive(Default)]
 struct BackgroundFsync {
+    file: Arc<File>,
     running: Option<JoinHandle<Fallible>>,
     /// The size of the WAL when the latest fsync began.
     covered_bytes: u64,
 }
 
 impl BackgroundFsync {
-    fn start_if_due(&mut self, wal_file: &Path, used_bytes: u64) -> Fallible {
+    /// SQLite keeps the same WAL file for as long as the writer's connection is open.
+    fn open(wal_file: &Path) -> Fallible<Self> {
+        // Windows needs write access for an fsync.
+        let file = Arc::new(File::options().write(true).open(wal_file)?);
+        Ok(Self { file, running: None, covered_bytes: 0 })
+    }
+
+    fn start_if_due(&mut self, used_bytes: u64) -> Fallible {
         // The WAL starts afresh after a checkpoint.
         self.covered_bytes = self.covered_bytes.min(used_bytes);
         let is_running = self.running.as_ref().is_some_and(|thread| !thread.is_finished());
@@ -137,8 +144,7 @@ impl BackgroundFsync {
         }
         self.finish()?;
         self.covered_bytes = used_bytes;
-        // Windows needs write access for an fsync.
-        let file = File::options().write(true).open(wal_file)?;
+        let file = Arc::clone(&self.file);
         let fsync = move || file.sync_data().map_err(|error| format!("cannot fsync the WAL: {error}").into());
         self.running = Some(thread::Builder::new().name("quorate-sqlite".into()).spawn(fsync)?);
         Ok(())

@@ -37,7 +37,9 @@ impl Table {
         let has_rowid = key.is_empty();
         if has_rowid {
             let is_free = |alias: &&str| !columns.iter().any(|(name, _)| name.eq_ignore_ascii_case(alias));
-            key.extend(ROWID_NAMES.into_iter().find(is_free).map(|alias| (alias.to_owned(), "BINARY".to_owned())));
+            key.extend(
+                ROWID_NAMES.into_iter().find(is_free).map(|alias| (alias.to_owned(), "BINARY".to_owned())),
+            );
         } else if key.len() > MAX_KEY_COLUMNS {
             key.clear();
         }
@@ -87,10 +89,11 @@ impl Table {
 
     /// The hash of the row with this `key`, or of its absence.
     pub(super) fn hash_row(&self, connection: &Connection, key: &[ValueRef<'_>]) -> rusqlite::Result<u64> {
-        if !self.has_usable_key() {
-            return self.hash_all_rows(connection);
-        }
         let mut hash = self.seed();
+        if !self.has_usable_key() {
+            hash.add(&self.hash_all_rows(connection)?.to_le_bytes());
+            return Ok(hash.0);
+        }
         key.iter().for_each(|value| hash.add_value(*value));
         let mut query = connection.prepare_cached(&self.select_by_key)?;
         let mut rows = query.query(params_from_iter(key))?;

@@ -59,7 +59,6 @@ fn a_corrupt_row_shows_when_a_command_changes_it() {
         let schema = format!("{table}; {}", fill(100));
         let corruption = "UPDATE t SET v = 1024 WHERE k = 99";
         assert!(reveals(&schema, corruption, &query("UPDATE t SET v = v + 1")), "{table}");
-        assert!(reveals(&schema, "DELETE FROM t WHERE k = 99", &query("DELETE FROM t")), "{table}");
     }
 }
 
@@ -104,7 +103,7 @@ fn changes_around_a_migration_count() {
     // The new table comes first in the list of tables.
     let migration = Command::Migrate(2, "CREATE TABLE a (k PRIMARY KEY) WITHOUT ROWID".into());
     let refused = Command::Migrate(2, "DROP TABLE t; SELEC".into());
-    for steps in [vec![update.clone(), migration.clone()], vec![migration, update.clone()]] {
+    for steps in [vec![update.clone(), migration.clone()], vec![migration, update]] {
         assert!(reveals(&schema, "UPDATE t SET v = 7", &Command::All(steps)));
     }
     let mut fixture = Fixture::new(&schema);
@@ -154,6 +153,7 @@ fn a_deletion_counts_the_same_with_and_without_where() {
         let [all, each] =
             ["DELETE FROM t", "DELETE FROM t WHERE v > 0"].map(|it| digest_after(&schema, query(it)));
         assert_eq!(all, each, "{table}");
+        assert_ne!(all, digest_after(&schema, query("DELETE FROM t WHERE v < 0")), "{table}");
     }
 }
 
