@@ -64,6 +64,11 @@ impl StateMachine for State {
     fn set_version(&mut self, version: u32) {
         self.version = version;
     }
+
+    /// The response to a `SET` would not show a wrong value.
+    fn digest(&self) -> Option<u64> {
+        Some(self.digest)
+    }
 }
 
 /// The operations, on any store of values.

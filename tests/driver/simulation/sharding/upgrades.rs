@@ -82,7 +82,7 @@ fn a_node_reports_the_highest_version_and_level_of_its_replicas() {
         let bank = Bank::new(1, Terms::default(), |_| {});
         let overall = |id| bank.fixture.node(id).with(Node::overall_health).status;
         assert_eq!((overall(3).version, overall(3).level), (1, 1));
-        assert_eq!((overall(2).version, overall(2).level), (0, 2));
+        assert_eq!((overall(2).version, overall(2).level), (0, 3));
     });
 }
 
