@@ -69,6 +69,11 @@ pub enum Error {
         /// The identity of the database that has answered.
         found: String,
     },
+    /// The connection string is invalid. The parser's message is included only if it names an option, because its
+    /// other messages can quote a password.
+    ConnectionString(Option<String>),
+    /// The connection would carry plain text to [another host](crate#connect-to-another-host).
+    PlainText,
 }
 
 impl Error {
@@ -111,8 +116,19 @@ impl Error {
 
 impl From<tokio_postgres::Error> for Error {
     fn from(error: tokio_postgres::Error) -> Self {
-        Self::Database(error)
+        // `tokio_postgres` exposes the kind of an error only as text.
+        if error.to_string() != "invalid connection string" {
+            return Self::Database(error);
+        }
+        Self::ConnectionString(error.source().map(ToString::to_string).filter(|it| names_an_option(it)))
     }
+}
+
+/// The parser takes everything before the first `=` for an option. In a URL with an unknown scheme, that includes
+/// the password.
+fn names_an_option(problem: &str) -> bool {
+    let option = problem.split_once("option `").and_then(|(_, rest)| rest.strip_suffix('`'));
+    option.is_some_and(|option| option.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_'))
 }
 
 impl fmt::Display for Error {
@@ -142,6 +158,17 @@ impl fmt::Display for Error {
                 "{branch} is due at the server {expected}, but the address leads to {found}: correct the address, \
                  or set accepted_server to {found:?} if the first one is lost for good. \
                  A resource that wraps several databases must commit only where it has prepared"
+            ),
+            Self::ConnectionString(problem) => write!(
+                f,
+                "invalid connection string: {}: write `host=.. user=.. password='..'` or a postgresql:// URL, \
+                 with only the options of tokio_postgres::Config",
+                problem.as_deref().unwrap_or("a wrong syntax or an unknown option")
+            ),
+            Self::PlainText => f.write_str(
+                "the connection string names another host, and the connection would not be encrypted: \
+                 pass a TLS connector to Postgres::open_with or connect_with, \
+                 or set sslmode=disable if you trust the network",
             ),
             Self::ZeroLimit(field) => write!(f, "{field} is 0: nothing could ever run"),
             Self::Interrupted => {

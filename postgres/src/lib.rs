@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 
 mod abandon;
+mod connection_string;
 mod durability;
 mod ending;
 mod error;
@@ -23,6 +24,8 @@ use quorate::driver::transactions::{BranchId, Outcome, Resource, ResourceError, 
 use tokio_postgres::tls::MakeTlsConnect;
 use tokio_postgres::{Client, Config, NoTls, Socket};
 
+use connection_string::forbid_plain_text;
+pub use connection_string::parse_without_tls;
 use durability::barrier;
 use ending::{Branches, Evidence};
 pub use error::{Error, VoteNo};
@@ -38,10 +41,11 @@ pub use tokio_postgres;
 const FIRST_MAX_PREPARED: usize = 2;
 
 /// The address of a database, and the limits of its connections.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 #[non_exhaustive]
 pub struct Options {
-    /// The server, the database and the user. All of it is used as it is. Without an `application_name`, that is `quorate`.
+    /// The server, the database and the user. Without an `application_name`, that is `quorate`. If it names
+    /// [another host](crate#connect-to-another-host), the default `sslmode=prefer` counts as `require`.
     pub config: Config,
     /// The most connections for work. As many are for commits and aborts. 8 by default.
     ///
@@ -62,6 +66,18 @@ pub struct Options {
     /// The identity of a server that replaces a lost one, as [`Error::OtherServer`] names it. It then gets new work, and each commit that
     /// was due at another server is reported as [`Error::Vanished`]. None by default.
     pub accepted_server: Option<String>,
+}
+
+/// Omits `config`: if a URL has an unescaped `@` in its password, the rest of the password is parsed as the host.
+impl fmt::Debug for Options {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Options")
+            .field("connections", &self.connections)
+            .field("timeout", &self.timeout)
+            .field("max_prepared", &self.max_prepared)
+            .field("accepted_server", &self.accepted_server)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Options {
@@ -102,19 +118,20 @@ impl<W> fmt::Debug for Postgres<W> {
 }
 
 impl<W: Work> Postgres<W> {
-    /// Connects without TLS. `config` is a connection string or URL, as for psql. Blocks until the server has answered.
+    /// Connects without TLS. `config` is a [connection string or URL](parse_without_tls). Blocks until the server has answered.
     ///
     /// `apply` runs the statements of one branch in an open transaction, which it must not end. It runs at most once for a branch.
     /// An error aborts the distributed transaction, and counts as transient. For a refusal that no retry can change, return [`VoteNo`].
     ///
     /// # Errors
-    /// The text is invalid, the server is down or refuses, it cannot prepare transactions, or a pooler shares its sessions.
+    /// The text is invalid, or names [another host](crate#connect-to-another-host) without `sslmode=disable`.
+    /// The server is down or refuses, it cannot prepare transactions, or a pooler shares its sessions.
     /// To start while the server is down, use [`open`](Self::open).
     pub fn connect(
         config: &str,
         apply: impl AsyncFn(&Client, &BranchId, &W) -> Result<(), ResourceError> + Send + Sync + 'static,
     ) -> Result<Self, Error> {
-        Self::connect_with(Options::new(config.parse()?), NoTls, apply)
+        Self::connect_with(Options::new(parse_without_tls(config)?), NoTls, apply)
     }
 
     /// As [`connect`](Self::connect), with limits and TLS.
@@ -135,12 +152,12 @@ impl<W: Work> Postgres<W> {
     /// answers. Until then its transactions abort, and the coordinator serves its other resources.
     ///
     /// # Errors
-    /// The text is invalid. Or the server has answered, and `connect` would fail.
+    /// `connect` rejects the text. Or the server has answered, and `connect` would fail.
     pub fn open(
         config: &str,
         apply: impl AsyncFn(&Client, &BranchId, &W) -> Result<(), ResourceError> + Send + Sync + 'static,
     ) -> Result<Self, Error> {
-        Self::open_with(Options::new(config.parse()?), NoTls, apply)
+        Self::open_with(Options::new(parse_without_tls(config)?), NoTls, apply)
     }
 
     /// As [`open`](Self::open), with limits and TLS.
@@ -159,11 +176,12 @@ impl<W: Work> Postgres<W> {
         }
     }
 
-    fn start(
-        options: Options,
-        tls: impl MakeTlsConnect<Socket, Stream: 'static> + Clone + Send + 'static,
+    fn start<Tls: MakeTlsConnect<Socket, Stream: 'static> + Clone + Send + 'static>(
+        mut options: Options,
+        tls: Tls,
         apply: Arc<dyn Apply<W>>,
     ) -> Result<Self, Error> {
+        forbid_plain_text::<Tls>(&mut options.config)?;
         let max_prepared = options.max_prepared;
         if max_prepared == Some(0) {
             return Err(Error::ZeroLimit("max_prepared"));

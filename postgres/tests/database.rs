@@ -75,6 +75,23 @@ fn a_database_is_a_resource() {
     a_server_that_cannot_prepare_is_refused(&mut server);
 }
 
+/// With more hosts than addresses, `tokio_postgres` opens no socket even if the check is missing.
+#[test]
+fn every_constructor_rejects_plain_text_to_another_host() {
+    let text = "host=a,b hostaddr=192.0.2.1";
+    let options = || Options::new(text.parse().unwrap());
+    for result in [
+        Postgres::open(text, execute),
+        Postgres::connect(text, execute),
+        Postgres::open_with(options(), NoTls, execute),
+        Postgres::connect_with(options(), NoTls, execute),
+    ] {
+        let error = result.unwrap_err();
+        assert!(matches!(error, Error::PlainText) && !error.is_unavailable(), "{error}");
+        assert!(["open_with", "sslmode=disable"].iter().all(|remedy| error.to_string().contains(remedy)));
+    }
+}
+
 fn two_databases_of_one_server_commit_together(server: &Server, dir: &Path) {
     let [a, b] = ["", "dbname=other"].map(|more| std::sync::Arc::new(connect(server, more).unwrap()));
     for database in [&a, &b] {
