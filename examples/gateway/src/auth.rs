@@ -3,10 +3,11 @@
 use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue, WWW_AUTHENTICATE};
 use hyper::{HeaderMap, StatusCode};
 use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::{Algorithm, DecodingKey, Validation};
+use jsonwebtoken::{Algorithm, DecodingKey, Validation, crypto};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
+use toml::Spanned;
 
 use crate::config::{self, Invalid};
 use crate::message::Reject;
@@ -14,6 +15,9 @@ use crate::message::Reject;
 pub(crate) static API_KEY: HeaderName = HeaderName::from_static("x-api-key");
 pub(crate) static USER: HeaderName = HeaderName::from_static("x-auth-user");
 static ROLES: HeaderName = HeaderName::from_static("x-auth-roles");
+
+/// The start of both credentials in the `gateway.toml` of releases 0.1, which copies of that file may still have.
+const PUBLISHED: &str = "replace-this-sample";
 
 /// A verified client, as the upstream receives it.
 #[derive(Clone)]
@@ -26,17 +30,26 @@ pub(crate) struct Identity {
 
 impl Identity {
     /// Fails for a name that the upstream would read differently, such as the role `guest,admin`.
-    fn new(kind: &str, name: &str, roles: &[String]) -> Option<Self> {
+    fn new(kind: &str, name: &str, roles: &[String]) -> Result<Self, &'static str> {
         let is_exact = |text: &str| !text.is_empty() && text.trim() == text;
-        let is_valid = is_exact(name) && roles.iter().all(|role| is_exact(role) && !role.contains(','));
-        let user = format!("{kind}:{name}").try_into().ok()?;
-        is_valid.then_some(Self { user, roles: roles.join(",").try_into().ok()? })
+        // Only `from_bytes` accepts letters beyond ASCII. The upstream receives them as UTF-8.
+        let header = |text: String| HeaderValue::from_bytes(text.as_bytes()).ok();
+        let user = header(format!("{kind}:{name}"))
+            .filter(|_| is_exact(name))
+            .ok_or("a name or `sub` must not be empty, or have outer spaces or a control character")?;
+        let roles = header(roles.join(","))
+            .filter(|_| roles.iter().all(|role| is_exact(role) && !role.contains(',')))
+            .ok_or(
+                "each of `roles` must not be empty, or have outer spaces, a comma or a control character",
+            )?;
+        Ok(Self { user, roles })
     }
 
-    /// Checks that the client has one of `roles`, and replaces its credential with its identity.
-    pub(crate) fn authorize(self, roles: &[String], headers: &mut HeaderMap) -> Result<(), Reject> {
+    /// Checks that the client has one role of each list, and replaces its credential with its identity.
+    pub(crate) fn authorize(self, required: &[&[String]], headers: &mut HeaderMap) -> Result<(), Reject> {
         let own = || self.roles.as_bytes().split(|byte| *byte == b',');
-        if !roles.iter().any(|role| role == "*" || own().any(|own| own == role.as_bytes())) {
+        let has = |role: &String| role == "*" || own().any(|own| own == role.as_bytes());
+        if !required.iter().all(|roles| roles.iter().any(has)) {
             return Err(Reject::new(StatusCode::FORBIDDEN, "the credential has no role for this route"));
         }
         headers.remove(AUTHORIZATION);
@@ -50,15 +63,15 @@ impl Identity {
 pub(crate) enum Denied {
     /// The credential is missing or wrong.
     Invalid,
-    /// The token is correctly signed, but has expired or is not valid yet. That is no guess.
-    Untimely,
+    /// The token is correctly signed, so it is no guess, but its claims have this flaw.
+    Claims(&'static str),
 }
 
 impl From<Denied> for Reject {
     fn from(denied: Denied) -> Self {
         let reason = match denied {
             Denied::Invalid => "send a valid X-Api-Key or bearer token",
-            Denied::Untimely => "the token has expired, or is not valid yet",
+            Denied::Claims(flaw) => flaw,
         };
         Self::new(StatusCode::UNAUTHORIZED, reason).with(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"))
     }
@@ -67,8 +80,7 @@ impl From<Denied> for Reject {
 #[derive(Deserialize)]
 struct Claims {
     sub: String,
-    #[serde(default)]
-    roles: Vec<String>,
+    roles: Option<Vec<String>>,
 }
 
 pub(crate) struct Authenticator {
@@ -82,13 +94,13 @@ impl Authenticator {
         let mut keys = Vec::new();
         for (name, config::Key { key, roles }) in &config.keys {
             let (text, digest) = (key.get_ref(), <[u8; 32]>::from(Sha256::digest(key.get_ref())));
+            reject_published(key)?;
             let is_strong = text.len() >= 16 && text.bytes().all(|byte| byte.is_ascii_graphic());
             if !is_strong || keys.iter().any(|(other, _)| *other == digest) {
                 return Err(Invalid::at(key, "must be unique, and 16 or more visible ASCII characters"));
             }
-            let inexact = "names and roles must not be empty or have outer spaces, nor roles a comma";
             let identity = Identity::new("key", name.get_ref(), roles);
-            keys.push((digest, identity.ok_or_else(|| Invalid::at(name, inexact))?));
+            keys.push((digest, identity.map_err(|flaw| Invalid::at(name, flaw))?));
         }
         Ok(Self { keys, jwt: config.jwt.as_ref().map(verifier).transpose()? })
     }
@@ -111,12 +123,32 @@ impl Authenticator {
     fn by_token(&self, token: &str) -> Result<Identity, Denied> {
         let (key, validation) = self.jwt.as_ref().ok_or(Denied::Invalid)?;
         let decoded = jsonwebtoken::decode(token, key, validation).map_err(|error| match error.kind() {
-            // The library checks these times only after the signature.
-            ErrorKind::ExpiredSignature | ErrorKind::ImmatureSignature => Denied::Untimely,
+            ErrorKind::InvalidSignature => Denied::Invalid,
+            // Some errors, such as those of JSON, arise both before and after the library checks the signature.
+            kind if is_signed(token, key, validation.algorithms[0]) => Denied::Claims(flaw(kind)),
             _ => Denied::Invalid,
         })?;
         let Claims { sub, roles } = decoded.claims;
-        Identity::new("jwt", &sub, &roles).ok_or(Denied::Invalid)
+        Identity::new("jwt", &sub, &roles.unwrap_or_default()).map_err(Denied::Claims)
+    }
+}
+
+fn is_signed(token: &str, key: &DecodingKey, algorithm: Algorithm) -> bool {
+    token.rsplit_once('.').is_some_and(|(message, signature)| {
+        crypto::verify(signature, message.as_bytes(), key, algorithm).unwrap_or(false)
+    })
+}
+
+fn flaw(error: &ErrorKind) -> &'static str {
+    match error {
+        ErrorKind::ExpiredSignature | ErrorKind::ImmatureSignature => {
+            "the token has expired, or is not valid yet"
+        }
+        ErrorKind::InvalidIssuer => "the token's `iss` is not the gateway's issuer",
+        ErrorKind::InvalidAudience => "the token's `aud` lacks the gateway's audience",
+        _ => {
+            "the token needs `exp`, `iss`, `aud` and a string `sub`, and its `roles` must be a list of strings"
+        }
     }
 }
 
@@ -125,27 +157,50 @@ fn bearer_token(headers: &HeaderMap) -> Option<&str> {
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
+fn reject_published(key: &Spanned<String>) -> Result<(), Invalid> {
+    if key.get_ref().contains(PUBLISHED) {
+        let problem =
+            "is the sample's, which everybody knows: use `openssl rand -hex 32`, or remove its table";
+        return Err(Invalid::at(key, problem));
+    }
+    Ok(())
+}
+
 /// The file fixes the algorithm. The header of a token has no say.
 fn verifier(config: &config::Jwt) -> Result<(DecodingKey, Validation), Invalid> {
-    let text = config.key.get_ref().as_bytes();
+    reject_published(&config.key)?;
+    let text = config.key.get_ref();
+    let sections = text.matches("-----BEGIN").count();
     let key = match config.algorithm {
         Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512 => {
             // With a public key as the secret, everybody could sign.
-            if text.len() < 32 || config.key.get_ref().contains("-----BEGIN") {
+            if text.len() < 32 || sections > 0 {
                 return Err(Invalid::at(&config.key, "must be a secret of 32 or more bytes, and not PEM"));
             }
-            DecodingKey::from_secret(text)
+            DecodingKey::from_secret(text.as_bytes())
         }
-        Algorithm::ES256 | Algorithm::ES384 => DecodingKey::from_ec_pem(text),
-        Algorithm::EdDSA => DecodingKey::from_ed_pem(text),
-        _ => DecodingKey::from_rsa_pem(text),
+        // The library would accept a private RSA key but verify nothing with it, and would ignore a second key.
+        _ if text.contains("PRIVATE KEY") => {
+            return Err(Invalid::at(
+                &config.key,
+                "is a private key: use its public key, from `openssl pkey -pubout`",
+            ));
+        }
+        _ if sections > 1 => {
+            return Err(Invalid::at(&config.key, "has several PEM sections: keep one public key"));
+        }
+        Algorithm::ES256 | Algorithm::ES384 => DecodingKey::from_ec_pem(text.as_bytes()),
+        Algorithm::EdDSA => DecodingKey::from_ed_pem(text.as_bytes()),
+        _ => DecodingKey::from_rsa_pem(text.as_bytes()),
     };
+    // The library notices a key of another curve only when it verifies something.
+    let key = key.ok().filter(|key| crypto::verify("", b"", key, config.algorithm).is_ok());
     let unfit =
-        |_| Invalid::at(&config.key, format!("must be a public key for {:?}, in PEM", config.algorithm));
+        || Invalid::at(&config.key, format!("must be a public key for {:?}, in PEM", config.algorithm));
     let mut validation = Validation::new(config.algorithm);
     validation.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
     validation.set_issuer(&[&config.issuer]);
     validation.set_audience(&[&config.audience]);
     (validation.validate_nbf, validation.leeway) = (true, 5);
-    Ok((key.map_err(unfit)?, validation))
+    Ok((key.ok_or_else(unfit)?, validation))
 }

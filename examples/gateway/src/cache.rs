@@ -274,12 +274,16 @@ fn shared_for(headers: &HeaderMap) -> Option<Duration> {
     (!is_personal && !is_expired && !left.is_zero()).then_some(left)
 }
 
-/// The shortest lifetime in a field, or `u64::MAX` if it has none. `None` if the field forbids sharing.
+/// The lifetime in a field, or `u64::MAX` if it has none. `None` if the field forbids sharing.
+///
+/// `s-maxage` overrides `max-age` (RFC 9111, section 5.2.2.10). Among several values, the shortest counts.
 fn lifetime_seconds(headers: &HeaderMap, field: HeaderName) -> Option<u64> {
+    let is_overridden = certain_directives(headers, field.clone()).any(|name| name == "s-maxage");
     let mut seconds = u64::MAX;
     for (name, value) in items(headers, field).map(directive) {
         match name.as_str() {
             "private" | "no-store" | "no-cache" => return None,
+            "max-age" if is_overridden => {}
             "max-age" | "s-maxage" => seconds = seconds.min(value.parse().ok()?),
             _ => {}
         }
@@ -290,11 +294,15 @@ fn lifetime_seconds(headers: &HeaderMap, field: HeaderName) -> Option<u64> {
 /// Whether the upstream declares that the response to one client suits all clients. `max-age` is no such declaration,
 /// because it also addresses the client's own cache. RFC 9111, section 3.5, makes the same distinction for credentials.
 fn is_public(headers: &HeaderMap) -> bool {
-    // After a quote, an item may be a part of a string.
-    let unquoted = items(headers, CACHE_CONTROL).take_while(|item| !item.contains(&b'"'));
-    let is_declared = unquoted.map(directive).any(|(name, _)| name == "public" || name == "s-maxage");
+    let is_declared =
+        certain_directives(headers, CACHE_CONTROL).any(|name| name == "public" || name == "s-maxage");
     // Some upstreams compress without `Vary`, and another client may not accept that coding.
     is_declared && !headers.contains_key(CONTENT_ENCODING)
+}
+
+/// The names of the directives before the first quote. After a quote, an item may be a part of a string.
+fn certain_directives(headers: &HeaderMap, field: HeaderName) -> impl Iterator<Item = String> {
+    items(headers, field).take_while(|item| !item.contains(&b'"')).map(|item| directive(item).0)
 }
 
 /// The name and the value in lower case, without the parameters that a structured field may have after `;`.

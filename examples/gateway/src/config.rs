@@ -132,7 +132,7 @@ const fn default_weight() -> NonZeroU16 {
 }
 
 #[derive(Clone, PartialEq, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "a table with `key` and `roles`")]
 pub(crate) struct Key {
     #[serde(serialize_with = "hidden")]
     pub key: Spanned<String>,
@@ -278,6 +278,9 @@ impl Invalid {
             .trim_end()
             .strip_suffix('=')
             .and_then(|rest| rest.trim_end().rsplit([' ', '\t', '\n', '{', ',']).next());
+        // An unquoted secret in base64 may end with `=`, and then looks like a key.
+        let is_name = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "_.".contains(c);
+        let key = key.filter(|key| key.chars().all(is_name));
         let key = key.map(|key| format!("{key}: ")).unwrap_or_default();
         format!("{}: {key}{}", before.split('\n').count(), self.problem)
     }
@@ -285,7 +288,14 @@ impl Invalid {
 
 impl From<toml::de::Error> for Invalid {
     fn from(error: toml::de::Error) -> Self {
-        Self { span: error.span().unwrap_or_default(), problem: error.message().to_owned() }
+        // serde quotes a value of the wrong type, such as the secret in `keys = { ci = "SECRET" }`.
+        let problem = match error.message().rsplit_once(", expected ") {
+            Some((found, expected)) if found.starts_with("invalid type") => {
+                format!("invalid type, expected {expected}")
+            }
+            _ => error.message().to_owned(),
+        };
+        Self { span: error.span().unwrap_or_default(), problem }
     }
 }
 

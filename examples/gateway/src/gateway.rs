@@ -21,7 +21,7 @@ use crate::config::{self, File, Invalid, Limit, Requests};
 use crate::limits::{Failures, Limiter, limiter, too_many};
 use crate::message::{Payload, Reject, Stream, TOO_LARGE};
 use crate::metrics::METRICS;
-use crate::routes::{Route, Routes};
+use crate::routes::{Matched, Routes};
 use crate::upstream::{FORWARDED_FOR, FORWARDED_PROTO, Upstream};
 use crate::{normal, preflight, registry};
 
@@ -103,13 +103,15 @@ impl Gateway {
     pub(crate) async fn handle(&self, request: Request<Incoming>, peer: &Peer) -> Response<Payload> {
         let (began, (mut head, body)) = (Instant::now(), request.into_parts());
         let client = peer.client(&head.headers, &self.file.clients);
-        let route = normal::request(&mut head).and_then(|host| {
+        let matched = normal::request(&mut head).and_then(|host| {
             let find = |method: &_| self.routes.find(host.host(), method, head.uri.path());
             // `methods` rarely lists OPTIONS. Then a preflight follows the request that it announces.
             find(&head.method).or_else(|reject| find(&preflight::method(&head, &body).ok_or(reject)?))
         });
-        let (name, result) = match route {
-            Ok(route) => (route.name.as_str(), self.serve(route, &mut head, body, &client).await),
+        let (name, result) = match matched {
+            Ok(matched) => {
+                (matched.route.name.as_str(), self.serve(&matched, &mut head, body, &client).await)
+            }
             Err(reject) => ("", Err(reject)),
         };
         let response = result.unwrap_or_else(Reject::response);
@@ -121,20 +123,21 @@ impl Gateway {
     }
 
     /// Applies the route's roles and limit. Headers that `Connection` names are gone by now, so it cannot remove the identity.
-    fn admit(&self, route: &Route, head: &mut Parts, client: &Client) -> Result<(), Reject> {
+    fn admit(&self, matched: &Matched<'_>, head: &mut Parts, client: &Client) -> Result<(), Reject> {
+        let Matched { route, roles } = matched;
         let (quota, failures) = &self.failures;
         let identify = || self.auth.identify(&head.headers);
         // Only a guess counts as a failure: not a missing credential, nor on a public route a token for the upstream.
-        let has_token = || route.roles.is_some() && head.headers.contains_key(AUTHORIZATION);
+        let has_token = || !roles.is_empty() && head.headers.contains_key(AUTHORIZATION);
         let verify = || {
             let is_guess = head.headers.contains_key(&API_KEY) || has_token();
             if is_guess { failures.guard(*quota, &client.key, identify) } else { Ok(identify()?) }
         };
-        let Some(roles) = &route.roles else {
+        if roles.is_empty() {
             let Some(limiter) = &route.limit else { return Ok(()) };
             let key = verify().map_or(client.key, |it| ClientKey::name(it.user));
             return limiter.check(&key, 1).map_err(too_many);
-        };
+        }
         let identity = verify()?;
         if let Some(limiter) = &route.limit {
             limiter.check(&ClientKey::name(&identity.user), 1).map_err(too_many)?;
@@ -144,14 +147,15 @@ impl Gateway {
 
     async fn serve(
         &self,
-        route: &Route,
+        matched: &Matched<'_>,
         head: &mut Parts,
         body: Incoming,
         client: &Client,
     ) -> Result<Response<Payload>, Reject> {
-        let skips_roles = route.roles.is_some() && preflight::method(head, &body).is_some();
+        let route = matched.route;
+        let skips_roles = !matched.roles.is_empty() && preflight::method(head, &body).is_some();
         if !skips_roles {
-            self.admit(route, head, client)?;
+            self.admit(matched, head, client)?;
         } else if let Some(limiter) = &route.limit {
             limiter.check(&client.key, 1).map_err(too_many)?;
         }

@@ -3,6 +3,7 @@
 //! | file | concern | from quorate |
 //! |---|---|---|
 //! | `server.rs` | connections, reload, shutdown | |
+//! | `descriptors.rs` | the limit of open files | |
 //! | `gateway.rs` | the order of the steps below | |
 //! | `client.rs` | the client behind trusted proxies | `forwarded_for`, `ClientKey` |
 //! | `normal.rs` | one form of host and path; headers that are dropped | |
@@ -36,6 +37,7 @@ mod cache;
 mod client;
 mod config;
 mod demo;
+mod descriptors;
 mod gateway;
 mod hangs;
 mod limits;

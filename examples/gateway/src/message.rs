@@ -32,7 +32,8 @@ pub(crate) struct Reject {
     header: Option<Arc<(HeaderName, HeaderValue)>>,
 }
 
-pub(crate) const TOO_LARGE: Reject = Reject::new(StatusCode::PAYLOAD_TOO_LARGE, "the body is too large");
+pub(crate) const TOO_LARGE: Reject =
+    Reject::new(StatusCode::PAYLOAD_TOO_LARGE, "the body exceeds the gateway's max_body_bytes");
 
 impl Reject {
     pub(crate) const fn new(status: StatusCode, reason: &'static str) -> Self {

@@ -11,8 +11,13 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_e
 
 use crate::message::Reject;
 
+const MAX_HEADERS: usize = 100;
+
 /// Normalizes the target and `Host`, and drops the headers that a client must not pass on. Returns the host.
 pub(crate) fn request(head: &mut Parts) -> Result<Authority, Reject> {
+    if head.headers.len() > MAX_HEADERS {
+        return Err(Reject::new(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "send at most 100 headers"));
+    }
     let mut hosts = head.headers.get_all(HOST).iter();
     let (Some(header), None) = (hosts.next(), hosts.next()) else {
         return Err(Reject::malformed("send exactly one Host header"));

@@ -3,6 +3,7 @@
 //! A server closes idle connections. A request that crosses the close is lost, and a POST cannot be repeated. So the pool stops
 //! using a connection well before the server's idle time ends.
 
+use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -44,14 +45,14 @@ impl Pool {
     }
 
     /// An idle connection, or a new one.
-    pub(crate) async fn lease(&self) -> Option<Lease> {
+    pub(crate) async fn lease(&self) -> io::Result<Lease> {
         let now = Instant::now();
         let sender = match self.reuse(now) {
             Some(sender) => sender,
             // The box keeps the rare case out of the future of every request.
             None => Box::pin(self.connect()).await?,
         };
-        Some(Lease { sender: Some(sender), expires: now, idle: Arc::clone(&self.idle) })
+        Ok(Lease { sender: Some(sender), expires: now, idle: Arc::clone(&self.idle) })
     }
 
     fn reuse(&self, now: Instant) -> Option<SendRequest<Payload>> {
@@ -65,12 +66,13 @@ impl Pool {
         ready
     }
 
-    async fn connect(&self) -> Option<SendRequest<Payload>> {
-        let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(self.address.as_str())).await.ok()?.ok()?;
-        stream.set_nodelay(true).ok()?;
-        let (sender, connection) = Builder::new().writev(false).handshake(TokioIo::new(stream)).await.ok()?;
+    async fn connect(&self) -> io::Result<SendRequest<Payload>> {
+        let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(self.address.as_str())).await??;
+        stream.set_nodelay(true)?;
+        let handshake = Builder::new().writev(false).handshake(TokioIo::new(stream)).await;
+        let (sender, connection) = handshake.map_err(io::Error::other)?;
         tokio::spawn(connection);
-        Some(sender)
+        Ok(sender)
     }
 }
 

@@ -13,12 +13,12 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::server::graceful::GracefulShutdown;
 use quorate::driver::coordination::KeyspaceNode;
-use tokio::net::TcpListener;
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
 use tokio_io_timeout::TimeoutWriter;
 
@@ -27,10 +27,16 @@ use crate::gateway::Gateway;
 use crate::limits::lock;
 use crate::message::{Payload, Reject, whole};
 use crate::metrics::METRICS;
-use crate::registry;
+use crate::{descriptors, registry};
 
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(25);
 const METRICS_CONNECTIONS: u32 = 16;
+/// How many clients may wait beyond `max_connections`. The operating system may allow fewer.
+const BACKLOG: u32 = 4096;
+/// After its last response, a connection is closed once its client has been silent for this long.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
+/// hyper's own 431 has no text. So it parses more headers than `normal.rs` admits, whose refusal names the limit.
+const PARSED_HEADERS: usize = 1000;
 
 /// The configuration in force. A request retains the version that it began with.
 type Current = Arc<Mutex<Arc<Gateway>>>;
@@ -38,6 +44,7 @@ type Current = Arc<Mutex<Arc<Gateway>>>;
 pub(crate) fn run(path: &Path) -> Result<(), Box<dyn Error>> {
     let gateway = Arc::new(Gateway::load(path, None)?);
     let config = gateway.server.clone();
+    let max_connections = descriptors::max_connections(config.max_connections.0)?;
     let node = gateway.registry_node().map(|(table, setup)| registry::start(table, setup)).transpose()?;
     let workers = config.workers.map(|count| count.0 as usize);
     let mut runtime =
@@ -54,34 +61,33 @@ pub(crate) fn run(path: &Path) -> Result<(), Box<dyn Error>> {
             node.clone(),
         ));
         if let Some(address) = config.metrics {
-            let (listener, current) = (bind("metrics", address).await?, Arc::clone(&current));
+            let (listener, current) = (bind("metrics", address)?, Arc::clone(&current));
             let scrape = |gateway: Arc<Gateway>, request, _| async move { scrape(&gateway, &request) };
-            tokio::spawn(accept(listener, METRICS_CONNECTIONS, current, Arc::default(), scrape));
+            tokio::spawn(accept(listener, METRICS_CONNECTIONS, current, watch::Sender::new(()), scrape));
         }
-        let (listener, connections) = (bind("listening", config.listen).await?, Arc::default());
+        let listener = bind("listening", config.listen)?;
+        let drain = watch::Sender::new(());
         let handle = |gateway: Arc<Gateway>, request, peer: Arc<Peer>| async move {
             gateway.handle(request, &peer).await
         };
-        let accepting = tokio::spawn(accept(
-            listener,
-            config.max_connections.0,
-            current,
-            Arc::clone(&connections),
-            handle,
-        ));
+        let accepting = tokio::spawn(accept(listener, max_connections, current, drain.clone(), handle));
         terminate.recv().await;
         accepting.abort();
         _ = accepting.await;
-        if let Some(connections) = Arc::into_inner(connections) {
-            _ = timeout(DRAIN_TIMEOUT, connections.shutdown()).await;
-        }
+        drain.send_replace(());
+        _ = timeout(DRAIN_TIMEOUT, drain.closed()).await;
         Ok(node.as_ref().map_or(Ok(()), KeyspaceNode::close)?)
     })
 }
 
-async fn bind(purpose: &str, address: SocketAddr) -> Result<TcpListener, Box<dyn Error>> {
-    let listener =
-        TcpListener::bind(address).await.map_err(|error| format!("cannot listen on {address}: {error}"))?;
+fn bind(purpose: &str, address: SocketAddr) -> Result<TcpListener, Box<dyn Error>> {
+    let listen = || {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+        socket.listen(BACKLOG)
+    };
+    let listener = listen().map_err(|error| format!("cannot listen on {address}: {error}"))?;
     eprintln!("{purpose} on {}", listener.local_addr()?);
     Ok(listener)
 }
@@ -101,11 +107,12 @@ async fn reload(mut hangup: Signal, path: PathBuf, current: Current, node: Optio
     }
 }
 
+/// Each connection subscribes to `drain` until its last response. A message there tells it to accept no further request.
 async fn accept<F: Future<Output = Response<Payload>> + Send + 'static>(
     listener: TcpListener,
     max_connections: u32,
     current: Current,
-    connections: Arc<GracefulShutdown>,
+    drain: watch::Sender<()>,
     handle: impl Fn(Arc<Gateway>, Request<Incoming>, Arc<Peer>) -> F + Copy + Send + 'static,
 ) {
     let places = Arc::new(Semaphore::new(max_connections as usize));
@@ -126,18 +133,40 @@ async fn accept<F: Future<Output = Response<Payload>> + Send + 'static>(
         });
         let mut stream = TimeoutWriter::new(stream);
         stream.set_timeout(Some(limits.stall_timeout.0));
-        let connection = http1::Builder::new()
+        let mut connection = http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(limits.head_timeout.0)
             .max_header_size(limits.max_head_bytes.0 as usize)
+            .max_headers(PARSED_HEADERS)
             .writev(false)
             .serve_connection(TokioIo::new(Box::pin(stream)), service);
-        let connection = connections.watch(connection);
+        let mut drain = drain.subscribe();
         tokio::spawn(async move {
-            _ = connection.await;
+            let served = tokio::select! {
+                served = &mut connection => served,
+                _ = drain.changed() => {
+                    std::pin::Pin::new(&mut connection).graceful_shutdown();
+                    (&mut connection).await
+                }
+            };
+            drop(drain);
+            // hyper has answered a head that it cannot parse. After other errors, there is no response to protect.
+            if served.err().is_none_or(|error| error.is_parse()) {
+                let stream = connection.into_parts().io.into_inner();
+                _ = timeout(limits.body_timeout.0, linger(stream)).await;
+            }
             drop(place);
         });
     }
+}
+
+/// Discards what the client still sends, after hyper has shut down our direction (RFC 9112, section 9.6).
+///
+/// Closing a socket with unread data resets the connection. A client that is uploading would then get a broken pipe
+/// instead of our response, such as 401 or 413.
+async fn linger(mut stream: impl AsyncRead + Unpin) {
+    let mut discarded = vec![0; 16 << 10];
+    while let Ok(Ok(1..)) = timeout(LINGER_TIMEOUT, stream.read(&mut discarded)).await {}
 }
 
 fn scrape(gateway: &Gateway, request: &Request<Incoming>) -> Response<Payload> {

@@ -35,7 +35,7 @@ use crate::limits::lock;
 use crate::message::{Payload, Reject, Stream, Upload, whole};
 use crate::metrics::METRICS;
 use crate::pool::{CONNECT_TIMEOUT, Pool};
-use crate::{auth, normal, registry};
+use crate::{auth, descriptors, normal, registry};
 
 pub(crate) static FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 pub(crate) static FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
@@ -44,6 +44,8 @@ const UNREACHABLE: Reject = Reject::new(StatusCode::BAD_GATEWAY, "the upstream i
 pub(crate) const BROKEN: Reject = Reject::new(StatusCode::BAD_GATEWAY, "the upstream sent no valid response");
 const LATE: Reject = Reject::new(StatusCode::GATEWAY_TIMEOUT, "the upstream is too slow");
 pub(crate) const BUSY: Reject = Reject::new(StatusCode::SERVICE_UNAVAILABLE, "the upstream is unavailable");
+const EXHAUSTED: Reject =
+    Reject::new(StatusCode::SERVICE_UNAVAILABLE, "the gateway is at its limit of open files");
 
 /// For deadlines around all attempts of a request. Each attempt has a timeout of its own, which ends first.
 pub(crate) const NEVER: Duration = Duration::from_secs(1000 * 86_400);
@@ -122,7 +124,7 @@ impl Upstream {
     pub(crate) fn new(name: &Spanned<String>, config: &config::Upstream) -> Result<Self, Invalid> {
         let mut servers = Vec::new();
         for config::Backend { address, weight, priority } in &config.servers {
-            let invalid = || Invalid::at(address, format!("\"{address}\" must be HOST:PORT"));
+            let invalid = || Invalid::at(address, "must be HOST:PORT, without a scheme or a user");
             let endpoint = Endpoint::new(address.get_ref().as_str()).weight(weight.get().into());
             servers.push((endpoint.priority(*priority), Pool::parse(address.get_ref()).ok_or_else(invalid)?));
         }
@@ -364,14 +366,20 @@ impl Drop for Upstream {
 async fn probe(server: &Pool, method: Method, target: Uri) -> Option<StatusCode> {
     let request = Request::builder().method(method).uri(target).header(HOST, server.address.as_str());
     let request = request.body(whole("")).ok()?;
-    let mut lease = server.lease().await?;
+    let mut lease = server.lease().await.ok()?;
     let response = lease.sender().send_request(request).await.ok()?;
     lease.keep_alive(response.headers());
     Some(response.status())
 }
 
 async fn send(server: &Pool, exchange: &Exchange<'_>) -> Attempted {
-    let mut lease = server.lease().await.ok_or((Class::NotSent, UNREACHABLE))?;
+    let mut lease = server.lease().await.map_err(|error| {
+        if descriptors::are_exhausted(&error) {
+            (Class::Permanent, EXHAUSTED)
+        } else {
+            (Class::NotSent, UNREACHABLE)
+        }
+    })?;
     let body = lock(&exchange.body).take().unwrap_or_else(|| whole(""));
     let sent = lease.sender().try_send_request(Request::from_parts(exchange.head.clone(), body));
     let mut response = match exchange.in_time(sent).await.ok_or((Class::Failed, LATE))? {

@@ -145,6 +145,85 @@ fn an_expired_token_is_no_guess_unless_it_is_forged() {
 }
 
 #[test]
+fn a_correctly_signed_token_is_no_guess() {
+    let backend = Backend::echo();
+    let gateway = Gateway::start(&[
+        "[auth]\nfailures = { requests = 1, per = '1d' }",
+        &format!("[auth.jwt]\nalgorithm = 'HS256'\nkey = '{SECRET}'\nissuer = 'i'\naudience = 'a'"),
+        "[auth.keys.'zoë']\nkey = 'the-key-of-bob-123'",
+        &upstream(&[&backend.address]),
+        &route("/", "roles = ['*']"),
+        &route("/office", "roles = ['Büro']"),
+    ]);
+    let get = |path, claim: &str, value| {
+        let mut claims = claims();
+        claims[claim] = value;
+        gateway.get(path, &bearer(Algorithm::HS256, SECRET, &claims))
+    };
+    for (claim, value) in [
+        ("roles", json!(["CN=Sales,OU=Groups"])),
+        ("roles", json!("admin")),
+        ("sub", json!(7)),
+        ("sub", json!("")),
+        ("iss", json!("other")),
+        ("aud", json!("other")),
+        ("exp", json!(null)),
+    ] {
+        let response = get("/", claim, value);
+        assert!(response.status() == 401 && response.body.contains(&format!("`{claim}`")), "{response:?}");
+    }
+    assert_eq!(get("/", "roles", json!(null)).status(), 200);
+    assert_eq!(get("/office", "roles", json!(["Büro"])).status(), 200);
+    assert_eq!(get("/", "sub", json!("zoë")).status(), 200);
+    assert_eq!(backend.last().header("x-auth-user"), Some("jwt:zoë"));
+    assert_eq!(gateway.get("/", BOB).status(), 200);
+
+    // This token fails before its signature is checked.
+    let malformed = "Authorization: Bearer AAAA.AAAA.AAAA\r\n";
+    assert_eq!([malformed, BOB].map(|credential| gateway.get("/", credential).status()), [401, 429]);
+}
+
+#[test]
+fn another_letter_case_needs_the_same_roles() {
+    let backend = Backend::echo();
+    let admin = "roles = ['admin']";
+    let gateway = Gateway::start(&[
+        KEYS,
+        &upstream(&[&backend.address]),
+        &route("/", "cache = '1h'"),
+        &route("/admin", admin),
+        &route("/admin/login", ""),
+        &route("/Reports", admin),
+        &route("/b%C3%BCros", admin),
+        &route("/my", "roles = ['*']"),
+        &route("/my/{id}/keys", admin),
+        &route("/billing", &format!("{admin}\nhost = 'a.test'\nmethods = ['GET']")),
+        &route("/docs", admin),
+        &route("/Docs", ""),
+    ]);
+    let statuses = |path| [KEY, BOB, ""].map(|credential| gateway.get(path, credential).status());
+    for path in [
+        "/Admin",
+        "/%41DMIN/x",
+        "/adm%C4%B1n",
+        "/admin/LOGIN",
+        "/reports",
+        "/B%C3%9CRO%C5%BF",
+        "/my/7/Keys",
+        "/Billing",
+        "/DOCS",
+    ] {
+        assert_eq!(statuses(path), [200, 403, 401], "{path}");
+        assert_eq!(backend.last().header("x-auth-user"), Some("key:alice"));
+    }
+    for path in ["/Administrator", "/admin/login", "/Docs"] {
+        assert_eq!(statuses(path), [200; 3], "{path}");
+        assert_eq!(backend.last().target(), path);
+    }
+    assert_eq!(gateway.send("POST", "/Billing", "").status(), 405);
+}
+
+#[test]
 fn a_preflight_needs_no_token_and_reveals_no_page() {
     let backend =
         Backend::new(|_, _| reply(200, "Access-Control-Allow-Origin: *\r\nX-Page: secret\r\n", "secret"));

@@ -93,6 +93,19 @@ fn cdn_cache_control_restricts_the_cache() {
 }
 
 #[test]
+fn s_maxage_overrides_max_age() {
+    for (value, expected) in [
+        ("max-age=0, s-maxage=3600", true),
+        ("s-maxage=3600\r\nCache-Control: max-age=0", true),
+        ("max-age=3600, s-maxage=0", false),
+        ("max-age=0, s-maxage=3600, private", false),
+        ("max-age=0, note=\"a, s-maxage=3600, b\"", false),
+    ] {
+        assert_eq!(is_reused(&format!("Cache-Control: {value}")), expected, "{value}");
+    }
+}
+
+#[test]
 fn the_first_age_counts_against_max_age() {
     for (age, expected) in [("7200, 1", false), ("99999999999", false), ("1, 7200", true)] {
         assert_eq!(is_reused(&format!("Cache-Control: max-age=3600\r\nAge: {age}")), expected, "{age}");

@@ -8,6 +8,23 @@ use example_support::run;
 use crate::fixture::*;
 
 const SAMPLE: &str = include_str!("../../gateway.toml");
+const API_KEY: &str = "\"hunter-is-a-long-key\"";
+const SECRET: &str = "\"hunter-is-a-secret-of-32-bytes-or-more\"";
+
+/// `text`, in which the commented table that begins with `header` is switched on.
+fn with_table(text: &str, header: &str) -> String {
+    let (before, rest) = text.split_once(&format!("# {header}")).unwrap();
+    let (table, after) = rest.split_once("\n\n").unwrap();
+    format!("{before}{header}{}\n\n{after}", table.replace("\n# ", "\n"))
+}
+
+/// The sample with these values for its two credentials.
+fn with_credentials(api_key: &str, secret: &str) -> String {
+    let text = with_table(&with_table(SAMPLE, "[auth.keys.ci]"), "[auth.jwt]");
+    [api_key, secret]
+        .iter()
+        .fold(text, |text, key| text.replacen("key = \"\" ", &format!("key = {key}\t"), 1))
+}
 
 fn check(text: &str) -> Result<(), String> {
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -22,7 +39,74 @@ fn the_sample_is_valid_also_as_windows_saves_it() {
 }
 
 #[test]
+fn no_published_credential_is_accepted() {
+    let values: toml::Table = SAMPLE.parse().unwrap();
+    assert!(values["auth"].get("keys").is_none() && values["auth"].get("jwt").is_none());
+    assert_eq!(check(&with_credentials(API_KEY, SECRET)), Ok(()));
+    let key = "'replace-this-sample-key'";
+    let secret = "'replace-this-sample-secret-of-32-bytes-or-more'";
+    for (key, secret, expected) in [
+        (key, SECRET, "everybody knows"),
+        (secret, SECRET, "everybody knows"),
+        (API_KEY, secret, "everybody knows"),
+        ("''", SECRET, "16 or more"),
+        (API_KEY, "''", "32 or more"),
+    ] {
+        assert!(check(&with_credentials(key, secret)).unwrap_err().contains(expected), "{key} {secret}");
+    }
+}
+
+#[test]
+fn a_key_that_cannot_verify_every_token_is_refused() {
+    let pem = |label: &str, body: &str| format!("-----BEGIN {label}-----\n{body}\n-----END {label}-----\n");
+    let check = |algorithm: &str, key: &str| {
+        check(
+            &with_credentials(API_KEY, &format!("'''{key}'''"))
+                .replace("\"HS256\"", &format!("'{algorithm}'")),
+        )
+    };
+    let p384 = pem(
+        "PUBLIC KEY",
+        "MHYwEAYHKoZIzj0CAQYFK4EEACIDYgAEWhFJaKVQKWtodhYYwC6HIWlaAX6hPVqc\n\
+        If6R7UukKTAdzbSCqVjOvzLh4aApFVDShN4tcNxzJyoHrMrUWV3fltUwQ68V15DU\n\
+        0jT2Z1hDLa2l1Ps4iwsn/B9mIImMzktz",
+    );
+    assert_eq!(check("ES384", &p384), Ok(()));
+    // The library accepts any ASN.1 under this label, here an empty sequence.
+    let private = pem("RSA PRIVATE KEY", "MAA=");
+    for (algorithm, key, expected) in [
+        ("ES256", p384.clone(), "must be a public key for ES256"),
+        ("ES384", p384.repeat(2), "several PEM sections"),
+        ("RS256", private, "is a private key"),
+    ] {
+        assert!(check(algorithm, &key).unwrap_err().contains(expected), "{expected}");
+    }
+}
+
+#[test]
+fn a_misplaced_secret_is_not_quoted() {
+    for line in [
+        "auth.keys.ci = 'hunter'",
+        "auth.keys = 'hunter'",
+        "auth.jwt = 'hunter'",
+        "auth.keys.ci = { key = 'k', roles = 'hunter' }",
+        "auth.keys.ci.key = 7070707070707070",
+        "auth.keys.ci.key = Ahunter==",
+        "Ahunter==",
+        "upstreams.v.servers = [{ address = 'http://user:hunter@a.test:80' }]",
+    ] {
+        let error =
+            check(&format!("{line}\n{}{}", upstream(&["127.0.0.1:9001"]), route("/", ""))).unwrap_err();
+        assert!(
+            error.contains(":1: ") && !error.contains("hunter") && !error.contains("70707070"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
 fn an_error_names_its_line_and_no_secret() {
+    let sample = with_credentials(API_KEY, SECRET);
     for (old, new, expected) in [
         ("workers = 1", "wrokers = 1", "unknown field `wrokers`"),
         ("workers = 1", "workers = 0", "workers: 0 must be 1 to"),
@@ -31,9 +115,9 @@ fn an_error_names_its_line_and_no_secret() {
         ("trusted_proxies = []", "trusted_proxies = [\"proxy\"]", "must be an IP address"),
         ("ipv6_prefix = 64", "ipv6_prefix = 129", "129 must be 1 to 128"),
         ("burst = 200", "burst = 0", "nonzero"),
-        ("-sample-key\"", "\"", "16 or more"),
-        ("-sample-key\"", "-sample-key", "string"),
-        ("-sample-secret-of-32-bytes-or-more", "", "32 or more"),
+        ("-long-key\"", "\"", "16 or more"),
+        ("-long-key\"", "-long-key", "string"),
+        ("-secret-of-32-bytes-or-more", "", "32 or more"),
         ("\"HS256\"", "\"none\"", "algorithm: unknown variant"),
         ("127.0.0.1:9002", "http://127.0.0.1:9002", "must be HOST:PORT"),
         ("\"round_robin\"", "\"fastest\"", "strategy: unknown variant"),
@@ -50,10 +134,10 @@ fn an_error_names_its_line_and_no_secret() {
         ("[\"GET\"]", "[\"GTE\"]", "must list some of"),
         ("api.example.com", "*.example.com", "wildcard"),
     ] {
-        let line = SAMPLE.lines().position(|line| line.contains(old)).unwrap() + 1;
-        let error = check(&SAMPLE.replacen(old, new, 1)).unwrap_err();
+        let line = sample.lines().position(|line| line.contains(old)).unwrap() + 1;
+        let error = check(&sample.replacen(old, new, 1)).unwrap_err();
         assert!(error.contains(&format!(":{line}: ")) && error.contains(expected), "{new}: {error}");
-        assert!(!error.contains("replace-this"), "{error}");
+        assert!(!error.contains("hunter"), "{error}");
     }
 }
 
@@ -70,6 +154,14 @@ fn a_public_parameter_cannot_reach_below_roles() {
     let file = upstream(&["127.0.0.1:9001"]) + &route("/admin", "roles = ['*']");
     assert!(check(&(file.clone() + &route("/{x}/pub", ""))).unwrap_err().contains("a part of /admin public"));
     assert_eq!(check(&(file + &route("/{x}", "") + &route("/admin/login", ""))), Ok(()));
+}
+
+#[test]
+fn another_letter_case_hides_no_exposure() {
+    let file = upstream(&["127.0.0.1:9001"]) + &route("/api/admin", "roles = ['*']");
+    for public in [route("/API", "host = 'a.test'"), route("/API/{x}/pub", "")] {
+        assert!(check(&(file.clone() + &public)).unwrap_err().contains("/api/admin public"), "{public}");
+    }
 }
 
 #[test]
@@ -96,10 +188,8 @@ fn a_reload_applies_a_whole_file_or_nothing() {
 
 #[test]
 fn a_service_needs_a_valid_registry() {
-    let (before, rest) = SAMPLE.split_once("# [registry]").unwrap();
-    let (table, after) = rest.split_once("\n\n").unwrap();
     let service = "\n[upstreams.found]\nservice = 'shop'\n";
-    let file = format!("{before}[registry]{}\n{after}{service}", table.replace("\n# ", "\n"));
+    let file = with_table(SAMPLE, "[registry]") + service;
     assert_eq!(check(&file), Ok(()));
     for (file, expected) in [
         (format!("{SAMPLE}{service}"), "service: there is no [registry]"),
@@ -115,11 +205,11 @@ fn a_service_needs_a_valid_registry() {
 #[test]
 fn check_prints_values_and_defaults_but_no_secret() {
     let file = tempfile::NamedTempFile::new().unwrap();
-    fs::write(&file, SAMPLE.replace("\"30s\"", "\"90s\"")).unwrap();
+    fs::write(&file, with_credentials(API_KEY, SECRET).replace("\"30s\"", "\"90s\"")).unwrap();
     let output = Command::new(PROGRAM).arg("check").arg(file.path()).output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     let values: toml::Table = text.strip_prefix("the file is valid").unwrap().parse().unwrap();
     assert_eq!(values["upstreams"]["shop"]["timeout"].as_str(), Some("1m 30s"));
     assert_eq!(values["auth"]["failures"]["burst"].as_integer(), Some(10));
-    assert!(!text.contains("replace-this"), "{text}");
+    assert!(!text.contains("hunter"), "{text}");
 }

@@ -142,13 +142,20 @@ pub(crate) struct Gateway {
 
 impl Gateway {
     pub(crate) fn start(parts: &[&str]) -> Self {
+        Self::start_after("true", parts)
+    }
+
+    /// Starts the gateway from a shell that first runs `command`.
+    pub(crate) fn start_after(command: &str, parts: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let gateway = Self { processes: Processes::new(PROGRAM, directory.path()), directory };
         let file = gateway.write(parts);
         if parts.iter().any(|part| part.starts_with("[registry]")) {
             example_support::run(PROGRAM, ["init".as_ref(), file.as_os_str()]).unwrap();
         }
-        gateway.processes.start("gateway", ["run".as_ref(), file.as_os_str()]).unwrap();
+        let script = format!("{command} && exec \"$0\" run \"$1\"");
+        let words = ["-c", &script, PROGRAM, file.to_str().unwrap()];
+        gateway.processes.start_program("sh".as_ref(), "gateway", words).unwrap();
         gateway.address("listening");
         gateway
     }

@@ -2,6 +2,7 @@
 
 mod access;
 mod cache;
+mod connections;
 mod file;
 mod fixture;
 mod normal_form;
