@@ -24,6 +24,7 @@ use quorate::driver::running::RunningNode;
 use quorate::events::{EventError, EventLog};
 use quorate::replicated::{Cause, Error};
 use quorate_operator::{Monitoring, NodeOptions, Run, Server, stop_on_signals};
+use quorate_postgres::parse_without_tls;
 use quorate_postgres::tokio_postgres::Config;
 
 use view::Balances;
@@ -36,6 +37,9 @@ enum Cli {
         /// The directory with the data.
         #[arg(long, default_value = "bank-data")]
         dir: PathBuf,
+        /// Lets --http be beyond loopback. Use it only if a service mesh or a VPN protects the port.
+        #[arg(long)]
+        insecure: bool,
         #[command(flatten)]
         monitoring: Monitoring,
         #[command(flatten)]
@@ -54,30 +58,54 @@ enum Cli {
 
 #[derive(Args)]
 struct Options {
-    /// Where clients connect. They are not authenticated.
+    /// Where clients connect. They are not authenticated, so beyond loopback it needs --insecure.
     #[arg(long, default_value = "127.0.0.1:8080", value_name = "IP:PORT")]
     http: SocketAddr,
     /// The version of the view. A higher one than before rebuilds it.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     view_version: u32,
-    /// Books the deposits in the outbox of this PostgreSQL database: a connection string, as for psql.
-    #[arg(long, value_name = "DATABASE")]
-    outbox: Option<Config>,
+    /// Books the deposits in the outbox of this PostgreSQL database: a connection string. There is no TLS, so another
+    /// host needs `sslmode=disable`.
+    // clap prints a value that it cannot parse, or a further word, and either may be a password.
+    #[arg(long, value_name = "DATABASE", num_args = 1..)]
+    outbox: Option<Vec<String>>,
+}
+
+impl Options {
+    /// Checks the port for clients, and returns the database of the outbox.
+    fn check(&self, insecure: bool) -> anyhow::Result<Option<Config>> {
+        anyhow::ensure!(
+            insecure || self.http.ip().to_canonical().is_loopback(),
+            "any host that reaches --http {} could move money: keep it on loopback, behind a proxy that authenticates \
+             clients. If a service mesh or a VPN protects the port, add --insecure",
+            self.http
+        );
+        self.outbox.as_ref().map(|words| parse_without_tls(&words.join(" ")).context("--outbox")).transpose()
+    }
 }
 
 fn main() -> anyhow::Result<()> {
     match Cli::parse() {
-        Cli::Serve { dir, monitoring, options } => {
+        Cli::Serve { dir, insecure, monitoring, options } => {
+            let outbox = options.check(insecure)?;
             let node = EventNode::open(&dir)?;
             stop_on_signals(node.service())?;
-            serve(Server::mount(node.service(), &dir, &monitoring)?, &dir, options)
+            serve(Server::mount(node.service(), &dir, &monitoring)?, &dir, &options, outbox)
         }
-        Cli::Run { run, options } => serve(run.start()?, run.node.directory(), options),
+        Cli::Run { run, options } => {
+            let outbox = options.check(run.node.setup()?.options.insecure)?;
+            serve(run.start()?, run.node.directory(), &options, outbox)
+        }
         Cli::Operate(command) => Ok(command.run::<EventLog>()?),
     }
 }
 
-fn serve(server: Server<EventLog>, directory: &Path, options: Options) -> anyhow::Result<()> {
+fn serve(
+    server: Server<EventLog>,
+    directory: &Path,
+    options: &Options,
+    outbox: Option<Config>,
+) -> anyhow::Result<()> {
     let node = EventNode::from(server.service().clone());
     let (accounts, projector) = (Repository::new(&node), Projector::new(&node, options.view_version));
     let path = directory.join("balances.sqlite");
@@ -88,7 +116,7 @@ fn serve(server: Server<EventLog>, directory: &Path, options: Options) -> anyhow
     let listener = runtime.block_on(tokio::net::TcpListener::bind(options.http));
     let listener = listener.with_context(|| format!("cannot listen on --http {}", options.http))?;
     eprintln!("the bank is at http://{}", listener.local_addr()?);
-    if let Some(database) = options.outbox {
+    if let Some(database) = outbox {
         runtime.spawn(payments::run(database, accounts.clone()));
     }
     let bank = http::Bank { node: node.clone(), accounts, projector: projector.clone(), balances };

@@ -240,3 +240,22 @@ fn one_node_refuses_wrong_requests_and_survives_a_restart() {
     start();
     assert_eq!(ask(&[port], "GET /accounts/ada?after=1", "Accept: */*", "").1["balance"], 50);
 }
+
+/// No interface has the address of `--http`, so every start fails, at the latest when it binds, and before the relay connects.
+#[test]
+fn other_hosts_are_reached_or_admitted_only_on_request() {
+    let directory = tempfile::tempdir().unwrap();
+    let dir = format!("--dir={}/data", directory.path().display());
+    for (words, expected) in [
+        ("serve", "add --insecure"),
+        ("run --id=1 --address=127.0.0.1:1", "add --insecure"),
+        ("serve --insecure", "cannot listen on --http"),
+        ("serve --insecure --outbox host=db.invalid password=hunter", "sslmode=disable"),
+        ("serve --insecure --outbox=host=db.invalid", "sslmode=disable"),
+        ("serve --insecure --outbox=postgresql://ada:hunter@localhost:port", "option `port`"),
+        ("serve --insecure --outbox host=db.invalid sslmode=disable", "cannot listen on --http"),
+    ] {
+        let error = run(PROGRAM, words.split(' ').chain([&dir, "--http=192.0.2.1:8080"])).unwrap_err();
+        assert!(error.contains(expected) && !error.contains("hunter"), "{words}: {error}");
+    }
+}

@@ -11,6 +11,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 use quorate::resilience::rate_limit::Quota;
 use quorate::routing::balancer::Strategy;
+use quorate_operator::{parse_duration, parse_size};
 use serde::{Deserialize, Serialize, Serializer};
 use toml::Spanned;
 
@@ -66,14 +67,14 @@ table!(Clients {
 });
 
 table!(Requests {
-    max_head_bytes: Count<262_144> = Count(16 << 10),
-    max_body_bytes: u64 = 10 << 20,
+    max_head_bytes: Size<1, 262_144> = Size(16 << 10),
+    max_body_bytes: Size = Size(10 << 20),
     head_timeout: Period = seconds(10),
     body_timeout: Period = seconds(60),
     stall_timeout: Period = seconds(60),
 });
 
-table!(Cache { max_bytes: u64 = 64 << 20 });
+table!(Cache { max_bytes: Size = Size(64 << 20) });
 
 table!(Auth {
     failures: Limit = Limit::per_minute(10),
@@ -115,6 +116,10 @@ pub(crate) struct Registry {
     pub nodes: BTreeMap<Spanned<String>, Spanned<String>>,
     #[serde(default)]
     pub join: bool,
+    pub secret_file: Option<PathBuf>,
+    pub tls_mode: Option<Spanned<String>>,
+    #[serde(default)]
+    pub insecure: bool,
 }
 
 #[derive(Clone, PartialEq, Deserialize, Serialize)]
@@ -214,6 +219,30 @@ impl<const MAX: u32> TryFrom<u32> for Count<MAX> {
     }
 }
 
+/// A number of bytes from `MIN` to `MAX`.
+#[derive(Clone, Copy, PartialEq, Deserialize, Serialize)]
+#[serde(try_from = "WrittenSize")]
+pub(crate) struct Size<const MIN: u64 = 0, const MAX: u64 = { i64::MAX as u64 }>(pub u64);
+
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "give a number of bytes, or a size such as \"64MiB\"")]
+enum WrittenSize {
+    Number(u64),
+    Text(String),
+}
+
+impl<const MIN: u64, const MAX: u64> TryFrom<WrittenSize> for Size<MIN, MAX> {
+    type Error = String;
+
+    fn try_from(written: WrittenSize) -> Result<Self, String> {
+        let bytes = match written {
+            WrittenSize::Number(bytes) => bytes,
+            WrittenSize::Text(text) => parse_size(&text)?,
+        };
+        (MIN..=MAX).contains(&bytes).then_some(Self(bytes)).ok_or(format!("{bytes} must be {MIN} to {MAX}"))
+    }
+}
+
 /// A duration from a millisecond to a day.
 #[derive(Clone, Copy, PartialEq, Deserialize, Serialize)]
 #[serde(try_from = "String", into = "String")]
@@ -228,7 +257,7 @@ impl TryFrom<String> for Period {
 
     fn try_from(text: String) -> Result<Self, String> {
         let valid = Duration::from_millis(1)..=seconds(86_400).0;
-        let period = humantime::parse_duration(&text).ok().filter(|period| valid.contains(period));
+        let period = parse_duration(&text).ok().filter(|period| valid.contains(period));
         period.map(Self).ok_or(format!("{text:?} must be a duration from \"1ms\" to \"1d\""))
     }
 }

@@ -48,9 +48,12 @@ impl Gateway {
         Self::new(&text, old).map_err(|invalid| format!("{name}:{}", invalid.describe(&text)))
     }
 
-    /// The table `[registry]`, with the setup of its node.
-    pub(crate) fn registry_node(&self) -> Option<(&config::Registry, Setup)> {
-        self.registry.as_ref().and_then(|table| Some((table.get_ref(), registry::setup(table).ok()?)))
+    /// The table `[registry]`, with the setup of its node. This reads the node's secret.
+    pub(crate) fn registry_node(&self) -> Result<Option<(&config::Registry, Setup)>, String> {
+        // `load` has validated the table.
+        let valid =
+            self.registry.as_ref().and_then(|table| Some((table.get_ref(), registry::setup(table).ok()?)));
+        valid.map(|(table, setup)| Ok((table, registry::with_secret(table, setup)?))).transpose()
     }
 
     fn new(text: &str, old: Option<&Self>) -> Result<Self, Invalid> {
@@ -90,7 +93,7 @@ impl Gateway {
             registry: file.registry.clone(),
             requests: file.requests.clone(),
             // A new cache, because a stored response may belong to a route that has changed.
-            cache: routes.has_cache().then(|| Responses::new(file.cache.max_bytes)),
+            cache: routes.has_cache().then(|| Responses::new(file.cache.max_bytes.0)),
             failures: (file.auth.failures.quota, failures),
             upstreams,
             routes,
@@ -159,7 +162,7 @@ impl Gateway {
         } else if let Some(limiter) = &route.limit {
             limiter.check(&client.key, 1).map_err(too_many)?;
         }
-        if body.size_hint().lower() > self.requests.max_body_bytes {
+        if body.size_hint().lower() > self.requests.max_body_bytes.0 {
             return Err(TOO_LARGE);
         }
         // This reads the headers as the client sent them: a request with an API key bypasses the cache.

@@ -75,13 +75,14 @@ fn command(args: &[&str]) -> Result<(), Box<dyn Error>> {
         ["run", file] => server::run(file.as_ref())?,
         ["check", file] => {
             let gateway = gateway::Gateway::load(file.as_ref(), None)?;
+            gateway.registry_node()?;
             let report = format!("the file is valid\n\n{}", toml::to_string(&gateway.file)?);
             std::io::stdout().write_all(report.as_bytes())?;
         }
         ["init", file] => {
             let gateway = gateway::Gateway::load(file.as_ref(), None)?;
             let (table, setup) =
-                gateway.registry_node().ok_or("the file has no [registry], and needs no store")?;
+                gateway.registry_node()?.ok_or("the file has no [registry], and needs no store")?;
             registry::init(table, setup)?;
             println!("created node {} in {}", table.id, table.dir.display());
         }

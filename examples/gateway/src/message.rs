@@ -92,7 +92,7 @@ pub(crate) struct Stream {
 impl Stream {
     /// The timeout covers the whole body, so a client gains nothing by sending a byte now and then.
     pub(crate) fn request(body: Incoming, limits: &Requests) -> Self {
-        let (bytes_left, timeout) = (limits.max_body_bytes, limits.body_timeout.0);
+        let (bytes_left, timeout) = (limits.max_body_bytes.0, limits.body_timeout.0);
         Self { body, bytes_left, timeout, timer: None, upload: Some(Arc::default()), lease: None }
     }
 

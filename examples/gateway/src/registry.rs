@@ -1,6 +1,7 @@
 //! The gateway's replica of a keyspace, in which upstreams with a `service` find their servers.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use quorate::coordination::{RecipeError, Roster};
 use quorate::driver::coordination::{KeyspaceNode, Observer};
 use quorate::driver::routing::SharedBalancer;
 use quorate::driver::service::{Event, Setup};
-use quorate::driver::{Endpoint, StartError, StoreError};
+use quorate::driver::{Endpoint, StartError, StoreError, Tls, TlsMode};
 use quorate::id::{ClusterId, NodeId};
 use quorate::raft::Notice;
 use quorate::replicated::{Cause, Error};
@@ -23,9 +24,12 @@ use crate::pool::Pool;
 /// The servers that an upstream has last found.
 pub(crate) type Found = Arc<Mutex<Vec<(routing::Endpoint, Pool)>>>;
 
-/// Validates the table. It opens neither the store nor a port.
+const EXPOSED: &str = "any host that reaches the gateway's address in `nodes` could add servers: \
+    set `secret_file`, or `insecure = true` if a service mesh or a VPN protects the port";
+
+/// Validates the table. It opens no file and no port.
 pub(crate) fn setup(table: &Spanned<Registry>) -> Result<Setup, Invalid> {
-    let Registry { cluster, id, nodes, .. } = table.get_ref();
+    let Registry { cluster, id, nodes, secret_file, tls_mode, insecure, .. } = table.get_ref();
     let mut endpoints = BTreeMap::new();
     for (node, address) in nodes {
         let number = node
@@ -33,6 +37,15 @@ pub(crate) fn setup(table: &Spanned<Registry>) -> Result<Setup, Invalid> {
             .parse()
             .map_err(|_| Invalid::at(node, format!("\"{node}\" must be a node's number")))?;
         let endpoint: Endpoint = address.get_ref().parse().map_err(|error| Invalid::at(address, error))?;
+        // The node checks this too when it starts, after it has resolved a host name.
+        let is_exposed = |address: SocketAddr| !address.ip().to_canonical().is_loopback();
+        if number == *id
+            && secret_file.is_none()
+            && !insecure
+            && address.get_ref().parse().is_ok_and(is_exposed)
+        {
+            return Err(Invalid::at(table, EXPOSED));
+        }
         if endpoints.insert(NodeId(number), endpoint).is_some() {
             return Err(Invalid::at(node, format!("`nodes` names node {number} twice: remove one")));
         }
@@ -40,7 +53,21 @@ pub(crate) fn setup(table: &Spanned<Registry>) -> Result<Setup, Invalid> {
     if !endpoints.contains_key(&NodeId(*id)) {
         return Err(Invalid::at(table, format!("`nodes` lacks {id}, the gateway itself: add its address")));
     }
-    Ok(Setup::new(ClusterId(*cluster), NodeId(*id), endpoints))
+    if let Some(mode) = tls_mode
+        && (secret_file.is_none() || mode.get_ref().parse::<TlsMode>().is_err())
+    {
+        return Err(Invalid::at(mode, "must be accept, dial or require, and needs `secret_file`"));
+    }
+    let setup = Setup::new(ClusterId(*cluster), NodeId(*id), endpoints);
+    Ok(if *insecure { setup.insecure() } else { setup })
+}
+
+/// Reads `secret_file`, if the table has one.
+pub(crate) fn with_secret(table: &Registry, setup: Setup) -> Result<Setup, String> {
+    let Some(file) = &table.secret_file else { return Ok(setup) };
+    let tls = Tls::from_secret_file(file).map_err(|error| format!("registry: secret_file: {error}"))?;
+    let mode = table.tls_mode.as_ref().and_then(|mode| mode.get_ref().parse().ok());
+    Ok(setup.with_tls(tls.with_mode(mode.unwrap_or_default())))
 }
 
 /// Creates the store, once in the life of this node.
@@ -55,6 +82,7 @@ pub(crate) fn start(table: &Registry, setup: Setup) -> Result<KeyspaceNode, Stri
             let dir = table.dir.display();
             format!("registry: {dir} holds no store: mount its volume, or for a new node, run `gateway init`")
         }
+        StartError::Options(error) if error.field == "listener" => format!("registry: {EXPOSED}"),
         error => format!("registry: {error}"),
     })?;
     let service = node.service().clone();

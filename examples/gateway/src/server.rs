@@ -45,7 +45,7 @@ pub(crate) fn run(path: &Path) -> Result<(), Box<dyn Error>> {
     let gateway = Arc::new(Gateway::load(path, None)?);
     let config = gateway.server.clone();
     let max_connections = descriptors::max_connections(config.max_connections.0)?;
-    let node = gateway.registry_node().map(|(table, setup)| registry::start(table, setup)).transpose()?;
+    let node = gateway.registry_node()?.map(|(table, setup)| registry::start(table, setup)).transpose()?;
     let workers = config.workers.map(|count| count.0 as usize);
     let mut runtime =
         if workers == Some(1) { Builder::new_current_thread() } else { Builder::new_multi_thread() };

@@ -41,7 +41,7 @@ async fn route(api: Arc<Api>, request: Request<Incoming>) -> Result<Response<Bod
         ("POST", _, Some(method)) => {
             // Proxies add parameters, which mean nothing. But a client that sends `?lease=1` would lose its lease unnoticed.
             if query.into_iter().any(|(name, _)| (method.request)().has_field(&name)) {
-                return Err(unimplemented(&format!("POST {}: put the fields into the body", request.uri())));
+                return Err(unimplemented(&format!("POST {path}: put the fields into the body")));
             }
             call(api, method, request).await
         }

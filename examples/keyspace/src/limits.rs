@@ -1,9 +1,11 @@
 //! The options that bound resources: those of the whole keyspace, and those of one node's clients.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use clap::value_parser;
 use quorate::driver::coordination::{CoordinationError, KeyspaceNode};
+use quorate_operator::{parse_duration, parse_seconds, parse_size};
 
 /// The descriptors that clients cannot use, because the store, the peers and the operator need them.
 const RESERVED_DESCRIPTORS: u64 = 128;
@@ -12,14 +14,14 @@ const RESERVED_DESCRIPTORS: u64 = 128;
 #[command(next_help_heading = "Limits of the whole cluster, which this node sets when it starts")]
 pub(crate) struct ClusterLimits {
     /// Refuses writes that would grow the keys and values beyond this size.
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size::<u64>)]
     max_bytes: Option<u64>,
     /// Compacts old revisions beyond this size.
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size::<u64>)]
     max_history_bytes: Option<u64>,
-    /// Refuses longer leases.
-    #[arg(long, value_name = "SECONDS")]
-    max_ttl: Option<u64>,
+    /// Refuses longer leases. A number without a unit means seconds.
+    #[arg(long, value_name = "TIME", value_parser = parse_seconds)]
+    max_ttl: Option<Duration>,
     /// Refuses a transaction with more conditions, or with more operations in one branch.
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(u32).range(1..=1024))]
     max_txn_ops: Option<u32>,
@@ -47,7 +49,7 @@ impl ClusterLimits {
         let mut limits = node.status().await?.limits;
         limits.max_bytes = self.max_bytes.unwrap_or(limits.max_bytes);
         limits.max_history_bytes = self.max_history_bytes.unwrap_or(limits.max_history_bytes);
-        limits.max_ttl = self.max_ttl.map_or(limits.max_ttl, Duration::from_secs);
+        limits.max_ttl = self.max_ttl.unwrap_or(limits.max_ttl);
         limits.max_txn_ops = self.max_txn_ops.unwrap_or(limits.max_txn_ops);
         limits.max_keys_per_write = self.max_keys_per_write.unwrap_or(limits.max_keys_per_write);
         node.set_limits(limits).await.map(drop)
@@ -57,7 +59,7 @@ impl ClusterLimits {
 #[derive(Clone, Copy, clap::Args)]
 pub(crate) struct RequestLimit {
     /// Refuses larger requests. Give all nodes the same value.
-    #[arg(long, value_name = "BYTES", default_value_t = 3 << 19, value_parser = value_parser!(u32).range(1024..=32 << 20))]
+    #[arg(long, value_name = "SIZE", default_value = "1.5MiB", value_parser = size_in(1024..=32 << 20))]
     max_request_bytes: u32,
 }
 
@@ -86,11 +88,12 @@ pub(crate) struct ClientLimits {
     #[arg(long, value_name = "COUNT", default_value_t = 100_000, value_parser = value_parser!(u32).range(1..))]
     pub(crate) max_watches_per_stream: u32,
     /// The unread requests of one gRPC connection. Each of its streams may use a 256th, and then waits.
-    #[arg(long, value_name = "BYTES", default_value_t = 64 << 20, value_parser = value_parser!(u32).range(16 << 20..=1 << 30))]
+    #[arg(long, value_name = "SIZE", default_value = "64MiB", value_parser = size_in(16 << 20..=1 << 30))]
     pub(crate) max_unread_bytes: u32,
-    /// The time between two reports of progress to a quiet watch that has asked for them.
-    #[arg(long, value_name = "MILLISECONDS", default_value_t = 5000, value_parser = value_parser!(u32).range(100..))]
-    watch_progress_interval: u32,
+    /// The time between two reports of progress to a quiet watch that has asked for them. A number without a unit
+    /// means milliseconds.
+    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = progress_interval)]
+    watch_progress_interval: Duration,
 }
 
 impl ClientLimits {
@@ -112,6 +115,19 @@ impl ClientLimits {
     }
 
     pub(crate) fn progress_interval(self) -> Duration {
-        Duration::from_millis(self.watch_progress_interval.into())
+        self.watch_progress_interval
     }
+}
+
+fn size_in(range: RangeInclusive<u32>) -> impl Fn(&str) -> Result<u32, String> + Clone {
+    move |text| {
+        let bytes = u32::try_from(parse_size::<u64>(text)?).ok().filter(|bytes| range.contains(bytes));
+        bytes.ok_or_else(|| format!("give {} to {} bytes", range.start(), range.end()))
+    }
+}
+
+fn progress_interval(text: &str) -> Result<Duration, String> {
+    let interval = text.parse().map(Duration::from_millis).or_else(|_| parse_duration(text))?;
+    let valid = Duration::from_millis(100)..=Duration::from_millis(u32::MAX.into());
+    valid.contains(&interval).then_some(interval).ok_or_else(|| "give 100ms to 49 days".to_owned())
 }

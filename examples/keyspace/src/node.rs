@@ -57,7 +57,7 @@ impl NodeOptions for Options {
 pub(crate) struct Node {
     #[command(flatten)]
     run: Run<Options>,
-    /// Where this node serves gRPC and JSON. Without --client-ca, every client may read and change every key.
+    /// Where this node serves gRPC and JSON. Beyond loopback, it needs --client-ca or --insecure.
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:2379")]
     client: SocketAddr,
     /// The URL at which clients reach this node, if not at --client.
@@ -65,7 +65,7 @@ pub(crate) struct Node {
     advertise: Option<String>,
     /// The URL for the clients of another node, for the member list. By default it is the member's --metadata, or else the URL
     /// that the member advertises.
-    #[arg(long = "peer-client", value_name = "ID=URL", value_parser = peer_url)]
+    #[arg(long = "peer-client", value_name = "ID=URL", value_delimiter = ',', value_parser = peer_url)]
     peer_clients: Vec<(NodeId, String)>,
     #[command(flatten)]
     tls: ClientTls,
@@ -80,6 +80,7 @@ pub(crate) struct Node {
 impl Node {
     pub(crate) fn run(mut self) -> Result<(), Error> {
         exit_on_early_signals()?;
+        self.tls.check_port(self.client, self.run.node.node.network())?;
         let tls = self.tls.start()?;
         if self.advertise.is_none() && self.client.ip().is_unspecified() {
             return Err(
@@ -136,7 +137,7 @@ pub(crate) fn url(text: &str) -> Result<String, &'static str> {
 }
 
 fn peer_url(text: &str) -> Result<(NodeId, String), &'static str> {
-    let parts = text.split_once('=').and_then(|(id, url)| Some((id.parse().ok()?, url)));
+    let parts = text.trim().split_once('=').and_then(|(id, url)| Some((id.parse().ok()?, url)));
     let (id, text) = parts.ok_or("it is not ID=URL, such as 2=https://db2:2379")?;
     Ok((NodeId(id), url(text)?))
 }

@@ -1,9 +1,10 @@
 //! TLS for clients. The node reads its files again when they change, so a renewed certificate needs no restart.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use example_support::tls::{Reloader, ServerTls};
-use quorate_operator::Error;
+use quorate_operator::{Error, NetworkArgs};
 
 use crate::log;
 
@@ -22,6 +23,15 @@ pub(crate) struct ClientTls {
 }
 
 impl ClientTls {
+    /// Fails if other hosts could use `address` without a certificate. Without `--client-ca`, TLS only proves the
+    /// server's identity, and admits every client.
+    pub(crate) fn check_port(&self, address: SocketAddr, network: &NetworkArgs) -> Result<(), Error> {
+        if self.client_ca.is_some() {
+            return Ok(());
+        }
+        network.check_client_port(address, "--client-ca, with --client-cert and --client-key")
+    }
+
     /// Reads the files, and follows their changes on a thread. `None` without TLS.
     pub(crate) fn start(self) -> Result<Option<Reloader>, Error> {
         let (Some(certificate), Some(key)) = (self.client_cert, self.client_key) else { return Ok(None) };

@@ -1,6 +1,6 @@
 //! The command line.
 
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -8,6 +8,7 @@ use std::str::FromStr;
 use clap::{Args, Parser, Subcommand};
 use quorate::commit::Mode;
 use quorate::id::{ClusterId, NodeId};
+use quorate_operator::NetworkArgs;
 
 use crate::protocol::Name;
 
@@ -82,9 +83,12 @@ pub struct NodeArgs {
     /// The address for other nodes.
     #[arg(long, value_name = "IP:PORT")]
     pub listen: SocketAddr,
-    /// The address for clients.
+    /// The address for clients. They are not authenticated, so beyond loopback it needs --insecure.
     #[arg(long, value_name = "IP:PORT")]
     pub client: SocketAddr,
+    /// What protects the ports.
+    #[command(flatten)]
+    pub network: NetworkArgs,
     /// Stops the node when its standard input closes.
     #[arg(long)]
     pub until_stdin_closes: bool,
@@ -98,7 +102,7 @@ pub struct CoordinatorArgs {
     #[command(flatten)]
     pub node: NodeArgs,
     /// A bank: its name and number, and its addresses for nodes and for clients. Repeat it for each bank.
-    #[arg(long = "bank", required = true, value_name = "NAME=ID=LISTEN=CLIENT", value_parser = bank)]
+    #[arg(long = "bank", required = true, value_name = "NAME=ID=LISTEN=CLIENT", value_delimiter = ',', value_parser = bank)]
     pub banks: Vec<BankAddress>,
     /// The presumed outcome: abort or commit.
     #[arg(long = "presume", value_name = "OUTCOME", default_value = "abort", value_parser = mode)]
@@ -130,12 +134,33 @@ pub struct BankArgs {
     #[command(flatten)]
     pub node: NodeArgs,
     /// The coordinator or another bank: its number and its address for nodes. Repeat it for each of them.
-    #[arg(long = "peer", required = true, value_name = "ID=LISTEN", value_parser = peer)]
+    #[arg(long = "peer", required = true, value_name = "ID=LISTEN", value_delimiter = ',', value_parser = peer)]
     pub peers: Vec<(NodeId, SocketAddr)>,
-    /// A connection string as for psql: `host=/run/postgresql user=bank dbname=bank`. The server needs
-    /// `max_prepared_transactions = 80`.
-    #[arg(long, value_name = "WHERE")]
-    pub database: String,
+    /// The database.
+    #[command(flatten)]
+    pub database: DatabaseArgs,
+}
+
+/// The connection string of a bank. It may contain a password, so `Debug` omits it.
+#[derive(Args)]
+pub struct DatabaseArgs {
+    /// A connection string: `host=/run/postgresql user=bank dbname=bank`. There is no TLS, so another host needs
+    /// `sslmode=disable`. The server needs `max_prepared_transactions = 80`.
+    // If the quotes are forgotten, take all words. Otherwise clap would print `password=..` as an unexpected argument.
+    #[arg(long = "database", value_name = "WHERE", required = true, num_args = 1..)]
+    words: Vec<String>,
+}
+
+impl DatabaseArgs {
+    pub(crate) fn connection_string(&self) -> String {
+        self.words.join(" ")
+    }
+}
+
+impl fmt::Debug for DatabaseArgs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DatabaseArgs").finish_non_exhaustive()
+    }
 }
 
 fn mode(text: &str) -> Result<Mode, &'static str> {
@@ -161,7 +186,7 @@ fn bank(text: &str) -> Result<BankAddress, String> {
 
 /// Parses a part of a value.
 fn part<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
-    text.parse().map_err(|error| format!("{text:?}: {error}"))
+    text.trim().parse().map_err(|error| format!("{text:?}: {error}"))
 }
 
 #[cfg(test)]
@@ -200,6 +225,37 @@ mod tests {
             let error = parsed(&line).expect_err(&line);
             assert!(error.contains(named), "{line}: {error}");
         }
+    }
+
+    #[test]
+    fn a_bank_takes_a_list_of_peers_and_hides_its_password() {
+        let line = format!(
+            "bank --name a {NODE} --database host=/x password=hunter --peer 1=127.0.0.1:3,3=127.0.0.1:4"
+        );
+        let Ok(Invocation::Serve(Role::Bank(args))) = parsed(&line) else { panic!("{line}") };
+        assert_eq!(
+            (args.peers.len(), args.database.connection_string().as_str()),
+            (2, "host=/x password=hunter")
+        );
+        assert!(!format!("{args:?}").contains("hunter"));
+    }
+
+    #[test]
+    fn a_node_is_closed_to_other_hosts_by_default() {
+        let setup = |more: &str| {
+            let line = format!(
+                "bank --name a --id 2 --dir d --listen 127.0.0.1:1 --database x --peer 1=127.0.0.1:3 {more}"
+            );
+            let Ok(Invocation::Serve(Role::Bank(args))) = parsed(&line) else { panic!("{line}") };
+            args.node.setup(args.peers).map(|setup| (setup.options.insecure, setup.options.tls.is_some()))
+        };
+        let secret = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&secret, "61cbac7dd892ee6fbdaccc8f0883fa70565092ea23feeae2f6dc7ed060e6664d").unwrap();
+        let secret = format!("--secret-file {}", secret.path().display());
+        assert_eq!(setup("--client [::1]:2"), Ok((false, false)));
+        assert_eq!(setup(&format!("--client [::1]:2 {secret}")), Ok((false, true)));
+        assert_eq!(setup("--client 0.0.0.0:2 --insecure"), Ok((true, false)));
+        assert!(setup(&format!("--client 0.0.0.0:2 {secret}")).unwrap_err().contains("--insecure"));
     }
 
     #[test]

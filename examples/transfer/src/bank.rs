@@ -31,7 +31,7 @@ const PREPARED: &str =
 pub fn run(args: &BankArgs) -> Result<(), String> {
     let setup = args.node.setup(args.peers.iter().copied())?;
     let (bank, found) = loop {
-        match Bank::open(&args.database) {
+        match Bank::open(&args.database.connection_string()) {
             Err(error) if error.is_unavailable() => print_line(&format!("waiting for the database: {error}")),
             opened => break opened.map_err(|error| format!("--database: {error}"))?,
         }

@@ -25,6 +25,9 @@ impl NodeArgs {
                 print_line(&event.to_string());
             }
         });
+        let proxy = "a proxy that authenticates them, and keep --client on loopback";
+        self.network.check_client_port(self.client, proxy).map_err(|error| error.to_string())?;
+        self.network.apply(&mut setup.options).map_err(|error| error.to_string())?;
         for (id, address) in peers {
             if id == self.id || setup.options.peers.insert(id, address).is_some() {
                 return Err(format!("node {} is given twice: name each other node once, and not --id", id.0));

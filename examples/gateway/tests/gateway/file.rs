@@ -114,6 +114,9 @@ fn an_error_names_its_line_and_no_secret() {
         ("per = \"1s\"", "per = \"1\"", "per: \"1\" must be a duration"),
         ("trusted_proxies = []", "trusted_proxies = [\"proxy\"]", "must be an IP address"),
         ("ipv6_prefix = 64", "ipv6_prefix = 129", "129 must be 1 to 128"),
+        ("\"16KiB\"", "\"1M\"", "max_head_bytes: 1000000 must be 1 to 262144"),
+        ("\"10MiB\"", "\"ten\"", "max_body_bytes: give a number of bytes"),
+        ("\"10MiB\"", "-1", "max_body_bytes: give a number of bytes"),
         ("burst = 200", "burst = 0", "nonzero"),
         ("-long-key\"", "\"", "16 or more"),
         ("-long-key\"", "-long-key", "string"),
@@ -189,10 +192,23 @@ fn a_reload_applies_a_whole_file_or_nothing() {
 #[test]
 fn a_service_needs_a_valid_registry() {
     let service = "\n[upstreams.found]\nservice = 'shop'\n";
-    let file = with_table(SAMPLE, "[registry]") + service;
+    let secret = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&secret, NODE_SECRET).unwrap();
+    let file =
+        with_table(SAMPLE, "[registry]").replace("\"secret\"", &format!("{:?}", secret.path())) + service;
     assert_eq!(check(&file), Ok(()));
+    let plain = file.replace("\nsecret_file", "\n#").replace("\ntls_mode", "\n#");
+    assert_eq!(check(&plain.replace("insecure = false", "insecure = true")), Ok(()));
+    assert_eq!(check(&plain.replace("10.0.0.3", "127.0.0.1")), Ok(()));
     for (file, expected) in [
         (format!("{SAMPLE}{service}"), "service: there is no [registry]"),
+        (plain, "set `secret_file`, or `insecure = true`"),
+        (with_table(SAMPLE, "[registry]"), "secret_file: "),
+        (
+            file.replace("\nsecret_file", "\ninsecure = true\n#").replace("\ninsecure = false", "\n#"),
+            "needs `secret_file`",
+        ),
+        (file.replace("\"require\"", "\"off\""), "tls_mode: must be"),
         (file.replace("id = 3", "id = 4"), "`nodes` lacks 4"),
         (file.replace("1 = \"10", "one = \"10"), "must be a node's number"),
         (file.replace("10.0.0.2:7100", "10.0.0.2"), ": 2: "),
@@ -205,11 +221,12 @@ fn a_service_needs_a_valid_registry() {
 #[test]
 fn check_prints_values_and_defaults_but_no_secret() {
     let file = tempfile::NamedTempFile::new().unwrap();
-    fs::write(&file, with_credentials(API_KEY, SECRET).replace("\"30s\"", "\"90s\"")).unwrap();
+    fs::write(&file, with_credentials(API_KEY, SECRET).replace("\"30s\"", "\"1m 29 s1000ms\"")).unwrap();
     let output = Command::new(PROGRAM).arg("check").arg(file.path()).output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     let values: toml::Table = text.strip_prefix("the file is valid").unwrap().parse().unwrap();
     assert_eq!(values["upstreams"]["shop"]["timeout"].as_str(), Some("1m 30s"));
+    assert_eq!(values["requests"]["max_body_bytes"].as_integer(), Some(10 << 20));
     assert_eq!(values["auth"]["failures"]["burst"].as_integer(), Some(10));
     assert!(!text.contains("hunter"), "{text}");
 }

@@ -11,6 +11,7 @@ use tempfile::TempDir;
 
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_gateway");
 pub(crate) const KEY: &str = "X-Api-Key: the-key-of-alice-1\r\n";
+pub(crate) const NODE_SECRET: &str = "61cbac7dd892ee6fbdaccc8f0883fa70565092ea23feeae2f6dc7ed060e6664d";
 pub(crate) const KEYS: &str = r#"
     [auth.keys]
     alice = { key = "the-key-of-alice-1", roles = ["admin", "staff"] }

@@ -1,7 +1,10 @@
 //! Servers that the gateway finds in the registry.
 
+use std::path::Path;
+
 use example_support::{TIMEOUT, free_ports, wait};
 use quorate::coordination::Instance;
+use quorate::driver::Tls;
 use quorate::driver::coordination::KeyspaceNode;
 use quorate::driver::service::Setup;
 use quorate::id::{ClusterId, NodeId};
@@ -11,16 +14,18 @@ use crate::fixture::*;
 
 const UPSTREAM: &str = "[upstreams.u]\nservice = 'shop'\nstrategy = 'round_robin'";
 
-/// Starts a registry of one node, and a gateway that joins it as a learner.
-fn start(directory: &std::path::Path) -> (KeyspaceNode, Gateway, String) {
+/// Starts a registry of one node, and a gateway that joins it as a learner. `more` extends its table.
+fn start(directory: &Path, tls: Option<Tls>, more: &str) -> (KeyspaceNode, Gateway, String) {
     let port = free_ports(2);
     let [own, other] = [port, port + 1].map(|port| format!("127.0.0.1:{port}"));
-    let setup = Setup::new(ClusterId(1), NodeId(1), [(NodeId(1), own.as_str())]);
+    let mut setup = Setup::new(ClusterId(1), NodeId(1), [(NodeId(1), own.as_str())]);
+    setup.options.tls = tls;
     setup.create(directory.join("1")).unwrap();
     let node = KeyspaceNode::start(setup, directory.join("1")).unwrap().with_retry_timeout(TIMEOUT);
     let store = directory.join("2");
-    let registry =
-        format!("[registry]\ndir = {store:?}\ncluster = 1\nid = 2\nnodes = {{ 2 = '{other}' }}\njoin = true");
+    let registry = format!(
+        "[registry]\ndir = {store:?}\ncluster = 1\nid = 2\nnodes = {{ 2 = '{other}' }}\njoin = true\n{more}"
+    );
     let gateway = Gateway::start(&[&registry, UPSTREAM, &route("/", "")]);
     let store = wait("the store", || {
         gateway.processes.log("gateway").split_once("--store store-")?.1.split_once('`')?.0.parse().ok()
@@ -37,7 +42,7 @@ fn start(directory: &std::path::Path) -> (KeyspaceNode, Gateway, String) {
 #[test]
 fn requests_follow_the_registered_instances() {
     let directory = tempfile::tempdir().unwrap();
-    let (node, gateway, registry) = start(directory.path());
+    let (node, gateway, registry) = start(directory.path(), None, "");
     let [a, b] = ["a", "b"].map(|name| Backend::new(move |_, _| reply(200, "", name)));
     let register = |address: &str| node.register("shop", Instance::new(address)).wait().unwrap();
     let await_answers = |expected: &str| {
@@ -67,4 +72,16 @@ fn requests_follow_the_registered_instances() {
     );
     assert_eq!(gateway.get("/", "").body, "a");
     gateway.processes.stop("gateway").unwrap();
+}
+
+#[test]
+fn the_gateway_joins_a_registry_with_its_secret() {
+    let directory = tempfile::tempdir().unwrap();
+    let secret = directory.path().join("secret");
+    std::fs::write(&secret, NODE_SECRET).unwrap();
+    let tls = Tls::from_secret_file(&secret).unwrap();
+    let (node, gateway, _) = start(directory.path(), Some(tls), &format!("secret_file = {secret:?}"));
+    let backend = Backend::echo();
+    let _instance = node.register("shop", Instance::new(&backend.address)).wait().unwrap();
+    wait("the server", || (gateway.get("/", "").status() == 200).then_some(()));
 }

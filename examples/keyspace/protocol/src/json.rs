@@ -77,12 +77,8 @@ impl Schema {
         out: &mut Vec<u8>,
     ) -> Result<(), Malformed> {
         let expected = |what| {
-            Malformed::Invalid(format!(
-                "{}.{} is {:.40}: give {what}",
-                self.name,
-                field.name,
-                json.to_string()
-            ))
+            let value = if field.name == "password" { "invalid".to_owned() } else { json.to_string() };
+            Malformed::Invalid(format!("{}.{} is {value:.40}: give {what}", self.name, field.name))
         };
         let text = json.as_str();
         let number = match field.kind {

@@ -125,7 +125,14 @@ messages! {
     AlarmRequest { 1 action: int32(AlarmAction), 2 member_id "memberID": uint64, 3 alarm: int32(AlarmType) }
     AlarmResponse { 1 header: optional message(Header), 2 alarms: repeated message(AlarmMember) }
     AlarmMember { 1 member_id "memberID": uint64, 2 alarm: int32(AlarmType) }
+    #[prost(skip_debug)]
     AuthenticateRequest { 1 name: string, 2 password: string }
+}
+
+impl std::fmt::Debug for AuthenticateRequest {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("AuthenticateRequest").field("name", &self.name).finish_non_exhaustive()
+    }
 }
 
 // The health checks of gRPC.

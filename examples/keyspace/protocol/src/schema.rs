@@ -149,8 +149,9 @@ macro_rules! enums {
 
 /// Defines messages. A field is `TAG NAME ["NAME IN JSON"]: [optional|repeated] PROTOBUF_TYPE [(ENUM OR MESSAGE)]`.
 macro_rules! messages {
-    ($($name:ident { $($tag:tt $field:ident $($json:literal)?: $($word:ident)+ $(($of:ident))?),* $(,)? })*) => {$(
+    ($($(#[$attribute:meta])* $name:ident { $($tag:tt $field:ident $($json:literal)?: $($word:ident)+ $(($of:ident))?),* $(,)? })*) => {$(
         #[derive(Clone, PartialEq, prost::Message)]
+        $(#[$attribute])*
         pub struct $name {
             $(#[prost($($word),+, tag = $tag)] pub $field: messages!(@type $($word)+ $($of)?),)*
         }

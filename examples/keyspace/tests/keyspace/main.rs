@@ -1,5 +1,6 @@
 //! Tests of the program through its ports. Those that need etcd or etcdctl are skipped without them, unless `CI` is `true`.
 
+mod access;
 mod differential;
 mod etcdctl;
 mod fixture;

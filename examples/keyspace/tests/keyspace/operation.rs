@@ -95,8 +95,10 @@ async fn a_full_keyspace_raises_the_alarm_until_it_has_room() {
 #[tokio::test]
 async fn options_change_the_limits() {
     let options = [
-        "--max-bytes=50000000",
-        "--max-request-bytes=10000000",
+        "--max-bytes=50M",
+        "--max-request-bytes=10 MB",
+        "--max-ttl=1h30m",
+        "--watch-progress-interval=1s500ms",
         "--max-txn-ops=200",
         "--max-keys-per-write=250",
         "--max-watches-per-stream=1",
@@ -105,6 +107,9 @@ async fn options_change_the_limits() {
     await_quota(&fixture, 50_000_000);
     let client = fixture.client(1).await;
     put(&client, "large", &vec![0; 3_000_000]).await;
+
+    client.call(&GrantRequest { ttl: 5400, ..Default::default() }).await.unwrap();
+    client.call(&GrantRequest { ttl: 5401, ..Default::default() }).await.unwrap_err();
 
     let put_all = async |numbers: std::ops::Range<u32>| {
         let puts = numbers.map(|number| PutRequest { key: number.to_string().into(), ..Default::default() });
