@@ -40,8 +40,13 @@ async fn route(api: Arc<Api>, request: Request<Incoming>) -> Result<Response<Bod
     match (request.method().as_str(), path, method) {
         ("POST", _, Some(method)) => {
             // Proxies add parameters, which mean nothing. But a client that sends `?lease=1` would lose its lease unnoticed.
-            if query.into_iter().any(|(name, _)| (method.request)().has_field(&name)) {
-                return Err(unimplemented(&format!("POST {path}: put the fields into the body")));
+            if let Some((name, value)) =
+                query.into_iter().find(|(name, _)| (method.request)().has_field(name))
+            {
+                let value = if name == "password" { "(hidden)" } else { &value };
+                return Err(unimplemented(&format!(
+                    "POST {path}?{name}={value}: put the fields into the body"
+                )));
             }
             call(api, method, request).await
         }
