@@ -31,6 +31,7 @@ use view::Balances;
 
 /// An event-sourced bank, with commands over HTTP and a live feed.
 #[derive(Parser)]
+#[allow(clippy::large_enum_variant, reason = "there is one value in a process")]
 enum Cli {
     /// Runs the bank on one node, and creates its directory if there is none.
     Serve {
