@@ -21,7 +21,7 @@ use crate::config::{self, File, Invalid, Limit, Requests};
 use crate::limits::{Failures, Limiter, limiter, too_many};
 use crate::message::{Payload, Reject, Stream, TOO_LARGE};
 use crate::metrics::METRICS;
-use crate::routes::{Route, Routes};
+use crate::routes::{Matched, Routes};
 use crate::upstream::{FORWARDED_FOR, FORWARDED_PROTO, Upstream};
 use crate::{normal, preflight, registry};
 
@@ -48,9 +48,12 @@ impl Gateway {
         Self::new(&text, old).map_err(|invalid| format!("{name}:{}", invalid.describe(&text)))
     }
 
-    /// The table `[registry]`, with the setup of its node.
-    pub(crate) fn registry_node(&self) -> Option<(&config::Registry, Setup)> {
-        self.registry.as_ref().and_then(|table| Some((table.get_ref(), registry::setup(table).ok()?)))
+    /// The table `[registry]`, with the setup of its node. This reads the node's secret.
+    pub(crate) fn registry_node(&self) -> Result<Option<(&config::Registry, Setup)>, String> {
+        // `load` has validated the table.
+        let valid =
+            self.registry.as_ref().and_then(|table| Some((table.get_ref(), registry::setup(table).ok()?)));
+        valid.map(|(table, setup)| Ok((table, registry::with_secret(table, setup)?))).transpose()
     }
 
     fn new(text: &str, old: Option<&Self>) -> Result<Self, Invalid> {
@@ -90,7 +93,7 @@ impl Gateway {
             registry: file.registry.clone(),
             requests: file.requests.clone(),
             // A new cache, because a stored response may belong to a route that has changed.
-            cache: routes.has_cache().then(|| Responses::new(file.cache.max_bytes)),
+            cache: routes.has_cache().then(|| Responses::new(file.cache.max_bytes.0)),
             failures: (file.auth.failures.quota, failures),
             upstreams,
             routes,
@@ -103,13 +106,15 @@ impl Gateway {
     pub(crate) async fn handle(&self, request: Request<Incoming>, peer: &Peer) -> Response<Payload> {
         let (began, (mut head, body)) = (Instant::now(), request.into_parts());
         let client = peer.client(&head.headers, &self.file.clients);
-        let route = normal::request(&mut head).and_then(|host| {
+        let matched = normal::request(&mut head).and_then(|host| {
             let find = |method: &_| self.routes.find(host.host(), method, head.uri.path());
             // `methods` rarely lists OPTIONS. Then a preflight follows the request that it announces.
             find(&head.method).or_else(|reject| find(&preflight::method(&head, &body).ok_or(reject)?))
         });
-        let (name, result) = match route {
-            Ok(route) => (route.name.as_str(), self.serve(route, &mut head, body, &client).await),
+        let (name, result) = match matched {
+            Ok(matched) => {
+                (matched.route.name.as_str(), self.serve(&matched, &mut head, body, &client).await)
+            }
             Err(reject) => ("", Err(reject)),
         };
         let response = result.unwrap_or_else(Reject::response);
@@ -121,20 +126,21 @@ impl Gateway {
     }
 
     /// Applies the route's roles and limit. Headers that `Connection` names are gone by now, so it cannot remove the identity.
-    fn admit(&self, route: &Route, head: &mut Parts, client: &Client) -> Result<(), Reject> {
+    fn admit(&self, matched: &Matched<'_>, head: &mut Parts, client: &Client) -> Result<(), Reject> {
+        let Matched { route, roles } = matched;
         let (quota, failures) = &self.failures;
         let identify = || self.auth.identify(&head.headers);
         // Only a guess counts as a failure: not a missing credential, nor on a public route a token for the upstream.
-        let has_token = || route.roles.is_some() && head.headers.contains_key(AUTHORIZATION);
+        let has_token = || !roles.is_empty() && head.headers.contains_key(AUTHORIZATION);
         let verify = || {
             let is_guess = head.headers.contains_key(&API_KEY) || has_token();
             if is_guess { failures.guard(*quota, &client.key, identify) } else { Ok(identify()?) }
         };
-        let Some(roles) = &route.roles else {
+        if roles.is_empty() {
             let Some(limiter) = &route.limit else { return Ok(()) };
             let key = verify().map_or(client.key, |it| ClientKey::name(it.user));
             return limiter.check(&key, 1).map_err(too_many);
-        };
+        }
         let identity = verify()?;
         if let Some(limiter) = &route.limit {
             limiter.check(&ClientKey::name(&identity.user), 1).map_err(too_many)?;
@@ -144,18 +150,19 @@ impl Gateway {
 
     async fn serve(
         &self,
-        route: &Route,
+        matched: &Matched<'_>,
         head: &mut Parts,
         body: Incoming,
         client: &Client,
     ) -> Result<Response<Payload>, Reject> {
-        let skips_roles = route.roles.is_some() && preflight::method(head, &body).is_some();
+        let route = matched.route;
+        let skips_roles = !matched.roles.is_empty() && preflight::method(head, &body).is_some();
         if !skips_roles {
-            self.admit(route, head, client)?;
+            self.admit(matched, head, client)?;
         } else if let Some(limiter) = &route.limit {
             limiter.check(&client.key, 1).map_err(too_many)?;
         }
-        if body.size_hint().lower() > self.requests.max_body_bytes {
+        if body.size_hint().lower() > self.requests.max_body_bytes.0 {
             return Err(TOO_LARGE);
         }
         // This reads the headers as the client sent them: a request with an API key bypasses the cache.

@@ -3,6 +3,7 @@
 //! | file | concern | from quorate |
 //! |---|---|---|
 //! | `server.rs` | connections, reload, shutdown | |
+//! | `descriptors.rs` | the limit of open files | |
 //! | `gateway.rs` | the order of the steps below | |
 //! | `client.rs` | the client behind trusted proxies | `forwarded_for`, `ClientKey` |
 //! | `normal.rs` | one form of host and path; headers that are dropped | |
@@ -36,6 +37,7 @@ mod cache;
 mod client;
 mod config;
 mod demo;
+mod descriptors;
 mod gateway;
 mod hangs;
 mod limits;
@@ -73,13 +75,14 @@ fn command(args: &[&str]) -> Result<(), Box<dyn Error>> {
         ["run", file] => server::run(file.as_ref())?,
         ["check", file] => {
             let gateway = gateway::Gateway::load(file.as_ref(), None)?;
+            gateway.registry_node()?;
             let report = format!("the file is valid\n\n{}", toml::to_string(&gateway.file)?);
             std::io::stdout().write_all(report.as_bytes())?;
         }
         ["init", file] => {
             let gateway = gateway::Gateway::load(file.as_ref(), None)?;
             let (table, setup) =
-                gateway.registry_node().ok_or("the file has no [registry], and needs no store")?;
+                gateway.registry_node()?.ok_or("the file has no [registry], and needs no store")?;
             registry::init(table, setup)?;
             println!("created node {} in {}", table.id, table.dir.display());
         }

@@ -11,6 +11,7 @@ use tempfile::TempDir;
 
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_gateway");
 pub(crate) const KEY: &str = "X-Api-Key: the-key-of-alice-1\r\n";
+pub(crate) const NODE_SECRET: &str = "61cbac7dd892ee6fbdaccc8f0883fa70565092ea23feeae2f6dc7ed060e6664d";
 pub(crate) const KEYS: &str = r#"
     [auth.keys]
     alice = { key = "the-key-of-alice-1", roles = ["admin", "staff"] }
@@ -142,13 +143,20 @@ pub(crate) struct Gateway {
 
 impl Gateway {
     pub(crate) fn start(parts: &[&str]) -> Self {
+        Self::start_after("true", parts)
+    }
+
+    /// Starts the gateway from a shell that first runs `command`.
+    pub(crate) fn start_after(command: &str, parts: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let gateway = Self { processes: Processes::new(PROGRAM, directory.path()), directory };
         let file = gateway.write(parts);
         if parts.iter().any(|part| part.starts_with("[registry]")) {
             example_support::run(PROGRAM, ["init".as_ref(), file.as_os_str()]).unwrap();
         }
-        gateway.processes.start("gateway", ["run".as_ref(), file.as_os_str()]).unwrap();
+        let script = format!("{command} && exec \"$0\" run \"$1\"");
+        let words = ["-c", &script, PROGRAM, file.to_str().unwrap()];
+        gateway.processes.start_program("sh".as_ref(), "gateway", words).unwrap();
         gateway.address("listening");
         gateway
     }
