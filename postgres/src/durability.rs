@@ -31,6 +31,12 @@ use crate::session::{Session, first_row};
 /// particular `wal_level`.
 const WRITE: &str = "pg_logical_emit_message(true, 'quorate', '')";
 
+/// Makes the commit of the current transaction wait for the disk and the standby, even if the session has
+/// `synchronous_commit = off`.
+#[cfg(feature = "events")]
+pub(crate) const SYNCHRONOUS: &str =
+    "SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'";
+
 /// Whether `notice` is the warning that the wait for the synchronous standby was cancelled. Its SQLSTATE is
 /// generic and its text may be translated, so we recognise it by the source location that raised it.
 pub(crate) fn is_cancelled_wait(notice: &DbError) -> bool {
@@ -65,8 +71,28 @@ pub(crate) async fn barrier_on(client: &Client) -> Result<(), Error> {
     if !has_synchronous_standby(client).await? {
         return Ok(());
     }
-    let wait = "SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'";
-    client.batch_execute(&format!("{wait}; SELECT {WRITE}")).await
+    client.batch_execute(&format!("{SYNCHRONOUS}; SELECT {WRITE}")).await
+}
+
+/// Rolls `transaction` back, and then acts like `barrier_on`. If it is only a savepoint, the outer transaction
+/// stays open, and its commit waits instead.
+#[cfg(feature = "events")]
+pub(crate) async fn barrier_instead_of(transaction: tokio_postgres::Transaction<'_>) -> Result<(), Error> {
+    let client = transaction.client();
+    if !has_synchronous_standby(client).await? {
+        return transaction.rollback().await;
+    }
+    // `tokio_postgres` does not tell whether this is a savepoint. But after a write, the transaction and each
+    // open savepoint hold a lock on an id of their own.
+    let levels = "SELECT count(*) FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'transactionid'";
+    client.batch_execute(&format!("SELECT {WRITE}")).await?;
+    if first_row(client, levels).await? != ["1"] {
+        // The outer transaction keeps its id, and the write stays in the WAL. That suffices for it to wait.
+        return transaction.rollback().await;
+    }
+    // `Transaction::rollback` would leave us without the client, so replace the transaction at the server.
+    client.batch_execute(&format!("ROLLBACK AND CHAIN; {SYNCHRONOUS}; SELECT {WRITE}")).await?;
+    transaction.commit().await
 }
 
 async fn has_synchronous_standby(client: &Client) -> Result<bool, Error> {

@@ -18,8 +18,8 @@
 //!
 //! # Synchronous replication
 //! A primary can show a commit that its standby lacks: a restart or a cancel ends the commit's wait, but does not undo it. A
-//! failover then loses that commit. So the relay waits for the standby before it publishes rows. A consumer must do the same
-//! before it acknowledges a message, because the inbox may have found such a commit: call [`wait_for_standby`].
+//! failover then loses that commit. So the relay waits for the standby before it publishes rows, and the inbox waits
+//! before it reports a duplicate.
 //!
 //! # Retention
 //! Rows stay until you delete them, by `quorate_outbox.sent_at` and `quorate_inbox.handled_at`. Retain sent rows for as long as
@@ -32,7 +32,7 @@ use quorate::events::outbox::{Outbox, OutboxRow};
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error, GenericClient, Transaction};
 
-use crate::durability::barrier_on;
+use crate::durability::{SYNCHRONOUS, barrier_instead_of, barrier_on};
 
 /// Creates the tables unless they exist, and the function `quorate_enqueue(key, kind, data)` for writers in any language.
 /// Run it with `batch_execute`. Several processes may do so at once.
@@ -57,7 +57,7 @@ pub async fn enqueue(
 }
 
 /// Waits until the synchronous standby has every commit that `client` has seen. Without such a standby, it returns at once.
-/// Call it between [`handle_once`](quorate::events::inbox::handle_once) and the acknowledgement, outside of a transaction.
+/// Call it outside of a transaction, before you act on rows of your own tables. The relay and the inbox already wait.
 ///
 /// No `statement_timeout` ends the wait. `pg_cancel_backend` does, and the server then reports success with a warning. Only
 /// your connection receives that warning, so end a waiting session with `pg_terminate_backend` instead.
@@ -124,6 +124,9 @@ impl Outbox for PostgresOutbox<'_> {
 }
 
 /// A transaction with the table `quorate_inbox`, for [`handle_once`](quorate::events::inbox::handle_once).
+///
+/// `handle_once` waits for a synchronous standby as [`wait_for_standby`] does, also after a duplicate. If the
+/// transaction is a savepoint, the outer commit waits instead, so acknowledge the message after that commit.
 pub struct PostgresInbox<'a>(Transaction<'a>);
 
 impl<'a> PostgresInbox<'a> {
@@ -150,9 +153,13 @@ impl Inbox for PostgresInbox<'_> {
 
     async fn commit(self) -> Result<(), Error> {
         // If the handler has ignored an SQL error, the transaction is aborted, and `COMMIT` would roll it
-        // back but report success. This empty query fails in that state, so we notice.
-        self.0.batch_execute("SELECT").await?;
+        // back but report success. Any query fails in that state, so we notice.
+        self.0.batch_execute(SYNCHRONOUS).await?;
         self.0.commit().await
+    }
+
+    async fn confirm_duplicate(self) -> Result<(), Error> {
+        barrier_instead_of(self.0).await
     }
 }
 

@@ -8,8 +8,8 @@ use quorate::events::EventId;
 use quorate::events::inbox::{InboxKey, handle_once};
 use quorate::events::outbox::Outbox;
 use quorate_postgres::Postgres;
-use quorate_postgres::outbox::{PostgresInbox, PostgresOutbox, SCHEMA, wait_for_standby};
-use quorate_postgres::tokio_postgres::{self, Client, NoTls};
+use quorate_postgres::outbox::{PostgresInbox, PostgresOutbox, SCHEMA};
+use quorate_postgres::tokio_postgres::{self, Client, NoTls, Transaction};
 
 use crate::fixture::{Fixture, abort, assert_fails, block_on, commit, entries, execute, prepare, wait};
 
@@ -134,18 +134,54 @@ pub(crate) fn the_relay_reads_only_replicated_rows(fixture: &mut Fixture) {
     assert_eq!(after_the_standby_returns(fixture, unsent).len(), 1);
 }
 
-pub(crate) fn a_consumer_can_wait_for_a_duplicate(fixture: &mut Fixture) {
+pub(crate) fn a_new_message_waits_for_the_standby(fixture: &mut Fixture) {
     fixture.admin().batch_execute(SCHEMA).unwrap();
     fixture.standby.stop();
-    let handled = format!("INSERT INTO quorate_inbox VALUES ('mail', 'shop', '{}')", EventId(7));
-    fixture.admin().batch_execute(&handled).unwrap();
-    after_the_standby_returns(fixture, async |client: &mut Client| {
-        let inbox = PostgresInbox::new(client.transaction().await.unwrap());
-        let key = InboxKey::new("mail", "shop", EventId(7));
-        let result = handle_once(inbox, &key, async |_| Ok::<_, tokio_postgres::Error>(())).await;
-        assert_eq!(result.unwrap(), None);
-        wait_for_standby(client).await.unwrap();
-    });
+    let first = async |client: &mut Client| handle(client.transaction().await.unwrap(), 6).await;
+    assert_eq!(after_the_standby_returns(fixture, first), Some(()));
+    assert_eq!(entries(&mut fixture.admin()), [6]);
+}
+
+pub(crate) fn a_duplicate_waits_for_the_standby(fixture: &mut Fixture) {
+    handle_at_the_primary_alone(fixture, 7);
+    let again = async |client: &mut Client| {
+        let transaction = client.transaction().await.unwrap();
+        // The wait needs a commit, which must not include this.
+        transaction.batch_execute("INSERT INTO entry VALUES (1)").await.unwrap();
+        handle(transaction, 7).await
+    };
+    assert_eq!(after_the_standby_returns(fixture, again), None);
+    assert_eq!(entries(&mut fixture.admin()), [7]);
+}
+
+pub(crate) fn a_duplicate_in_a_savepoint_delays_the_outer_commit(fixture: &mut Fixture) {
+    // In the second round, the duplicate is the only reason for the outer commit to wait.
+    for (id, before) in [(8, "INSERT INTO entry VALUES (1)"), (9, "")] {
+        handle_at_the_primary_alone(fixture, id);
+        after_the_standby_returns(fixture, async |client: &mut Client| {
+            let mut outer = client.transaction().await.unwrap();
+            outer.batch_execute(&format!("SET LOCAL synchronous_commit = on; {before}")).await.unwrap();
+            assert_eq!(handle(outer.transaction().await.unwrap(), id).await, None);
+            outer.commit().await.unwrap();
+        });
+    }
+    assert_eq!(entries(&mut fixture.admin()), [1, 8, 9]);
+}
+
+/// Handles the message `id`, whose effect is the entry of that number.
+async fn handle(transaction: Transaction<'_>, id: u128) -> Option<()> {
+    let key = InboxKey::new("mail", "shop", EventId(id));
+    let effect = format!("INSERT INTO entry VALUES ({id})");
+    let handler = async |inbox: &mut PostgresInbox<'_>| inbox.transaction().batch_execute(&effect).await;
+    handle_once(PostgresInbox::new(transaction), &key, handler).await.unwrap()
+}
+
+/// Stops the standby, and leaves what a consumer leaves if a restart interrupts the wait of its commit.
+fn handle_at_the_primary_alone(fixture: &Fixture, id: u128) {
+    fixture.admin().batch_execute(SCHEMA).unwrap();
+    fixture.standby.stop();
+    let key = format!("INSERT INTO quorate_inbox VALUES ('mail', 'shop', '{}')", EventId(id));
+    fixture.admin().batch_execute(&format!("{key}; INSERT INTO entry VALUES ({id})")).unwrap();
 }
 
 /// Runs `call` on a client of its own. Checks that it waits for the stopped standby, and then starts the standby.

@@ -25,6 +25,20 @@ pub trait Inbox {
     /// # Errors
     /// The transaction was rolled back, or its outcome is unknown.
     async fn commit(self) -> Result<(), Self::Error>;
+
+    /// Rolls back after a duplicate, and waits until the commit that inserted its key is durable. The consumer
+    /// acknowledges the message next, so the sender will not repeat it if that commit is lost.
+    ///
+    /// The default only drops the transaction, which suits a database that shows only durable commits.
+    ///
+    /// # Errors
+    /// The database has failed.
+    async fn confirm_duplicate(self) -> Result<(), Self::Error>
+    where
+        Self: Sized,
+    {
+        Ok(())
+    }
 }
 
 /// One message at one consumer. All three fields form the primary key.
@@ -56,6 +70,7 @@ pub async fn handle_once<I: Inbox, T, E: From<I::Error>>(
     handler: impl AsyncFnOnce(&mut I) -> Result<T, E>,
 ) -> Result<Option<T>, E> {
     if !transaction.insert(key).await? {
+        transaction.confirm_duplicate().await?;
         return Ok(None);
     }
     let value = handler(&mut transaction).await?;
