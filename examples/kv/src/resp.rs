@@ -73,8 +73,8 @@ pub(crate) struct Requests {
 }
 
 /// Omits the buffer, which may hold a password.
-impl std::fmt::Debug for Requests {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+impl fmt::Debug for Requests {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Requests").field("bytes", &self.buffer.len()).finish_non_exhaustive()
     }
 }
