@@ -14,10 +14,12 @@ use crate::driver::runtime::monitor::block_on;
 use crate::driver::runtime::tree;
 use crate::driver::service::node::SharedNode;
 use crate::driver::service::storage::name_damage;
+use crate::driver::service::tenancy::Tenancy;
 use crate::driver::service::{Service, Setup};
 use crate::driver::store::StoreError;
 use crate::durable::DurableState;
 use crate::internal::replicated::disk::Echo;
+use crate::internal::replicated::supported_version;
 use crate::internal::require;
 use crate::raft::{LOG, SNAPSHOT};
 
@@ -37,7 +39,8 @@ impl Setup {
         directory: impl AsRef<Path>,
         options: D::Options,
     ) -> Result<DiskService<D>, StartError> {
-        self.config.max_version = self.config.max_version.min(D::VERSION);
+        self.config.max_version =
+            supported_version(&self.config, D::MIN_VERSION, D::VERSION).map_err(StartError::Options)?;
         let (node, workers) = self.start_with_database(directory.as_ref(), kind_of::<D>(options))?;
         Ok(DiskService { service: Service::new(node), workers, state_machine: PhantomData })
     }
@@ -56,6 +59,8 @@ impl Setup {
         if !tree::exists(&directory.join(HOME)) && has_entries().map_err(explain)? {
             return Err(StartError::Options(lacks_database(directory)));
         }
+        // Check the name before the database is opened, because opening it may already change it.
+        let tenancy = Tenancy::check(directory, kind.application()).map_err(StartError::Store)?;
         let home = Home::lock(directory)?;
         let home =
             home.ok_or_else(|| StartError::Store(StoreError::Locked { path: directory.join(HOME) }))?;
@@ -64,7 +69,8 @@ impl Setup {
 
         let workers = Workers::start(identity.node, state, stamp.as_deref())?;
         let launched = self.launch_prepared(store, Self::erased_state::<Echo>, &mut |hosted| {
-            hosted.attach(&workers, stamp.as_deref()).map_err(|halt| StartError::State(Arc::new(halt)))
+            hosted.attach(&workers, stamp.as_deref()).map_err(|halt| StartError::State(Arc::new(halt)))?;
+            tenancy.record().map_err(StartError::Store)
         });
         if launched.is_err() {
             // Wait until the database is closed and unlocked, because the caller may try to start again
