@@ -72,8 +72,8 @@
 //!   waited for it is released. The store is not used again, because an fsync that succeeds after a failed
 //!   one proves nothing (Rebello et al., "Can Applications Recover from fsync Failures?", ATC 2020).
 //! - **Identity checks.** A frame of another cluster, for another node or from an unknown one closes its connection.
-//!   This protects against mistakes. Against attackers, set `Options::tls` (feature `tls`): without it, connections are
-//!   neither authenticated nor encrypted.
+//!   This protects against mistakes. Only `Options::tls` (feature `tls`) protects against attackers, so a node needs it, or
+//!   [`Options::insecure`], to listen beyond loopback.
 //! - **Silent partitions.** If the network drops packets without an error, each connection is closed after three
 //!   keep-alive intervals without a byte, and replaced soon after the network works again. TCP alone may need as long
 //!   as the partition lasted. Slow links and slow applications do not close a connection.

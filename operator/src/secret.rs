@@ -12,7 +12,7 @@ use crate::output::print;
 
 /// Writes a new random secret for --secret-file. Only its owner can read the file.
 ///
-/// Give all nodes of one cluster a copy. Whoever has the secret can act as any of them.
+/// Give all nodes of one cluster a copy. A program that has the secret can act as any of them.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
 #[group(skip)]
 pub struct Secret {

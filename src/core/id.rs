@@ -36,7 +36,7 @@ id!(
     ///
     /// Give each cluster its own id. Raft, services and shards also draw a random identity, which separates two clusters with one id.
     /// Calls, CRDTs, leaderless stores and commit protocols have no such identity. Neither have the clients and outside peers of an
-    /// `on_raft` group, or the groups of a plain `Host` before their first election. Only distinct ids, or TLS with one authority for
+    /// `on_raft` group, or the groups of a plain `Host` before their first election. Only distinct ids, or a secret or an authority for
     /// each cluster, separate those.
     ClusterId(u64), "cluster-"
 );

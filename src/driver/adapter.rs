@@ -2,6 +2,8 @@
 //! *adapter* offers one family of protocols, such as `service` or `sagas`, as ordinary calls on top of the
 //! event loop.
 
+#[cfg(any(feature = "commit", feature = "crdt", feature = "leaderless"))]
+pub(super) mod fingerprint;
 #[cfg(any(feature = "coordination", feature = "events"))]
 pub(super) mod lane;
 #[cfg(any(feature = "commit", feature = "coordination", feature = "crdt", feature = "saga"))]

@@ -24,6 +24,7 @@ use serde::de::DeserializeOwned;
 use self::bytes::Bytes;
 use super::runtime::{Callers, random};
 use crate::config::ConfigError;
+use crate::driver::adapter::fingerprint::Fingerprint;
 use crate::driver::adapter::own_address::{OwnAddress, as_text, network_methods};
 use crate::driver::adapter::pending::Pending;
 use crate::driver::adapter::reply::{Promise, Reply};
@@ -115,10 +116,12 @@ impl Setup {
         let store = Disk::open(directory, options.identity).map_err(|error| {
             if error.is_lost() { StartError::NeedsRebuild(error) } else { StartError::Store(error) }
         })?;
+        let fingerprint = Fingerprint::check(directory, &options).map_err(StartError::Store)?;
         let max_operations = config.max_operations;
         let quorum = config.quorums.read.max(config.quorums.write);
         let machine = Node::recover(Launch::new(options.identity.node, config, random()), &store, 0)?;
         own.listen(&mut options)?;
+        fingerprint.record().map_err(StartError::Store)?;
         // Turn off the event loop's limit on queued requests. `Waiting` already limits them to
         // `max_operations`, and callers should see only that one limit.
         options.limits.requests = usize::MAX;

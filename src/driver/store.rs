@@ -2,7 +2,7 @@
 
 pub(super) mod directory;
 pub(super) mod gauge;
-#[cfg(feature = "raft")]
+#[cfg(any(feature = "commit", feature = "crdt", feature = "leaderless", feature = "raft"))]
 pub(super) mod label;
 pub(super) mod memory_store;
 #[cfg(feature = "redb")]
@@ -242,6 +242,12 @@ pub enum StoreError {
         /// The place where the store had one of its files.
         path: PathBuf,
     },
+    /// The store was last used with another secret, so it may belong to another cluster. It is unchanged.
+    #[non_exhaustive]
+    OtherSecret {
+        /// The file with the fingerprint of that secret. Deleting it adopts the store.
+        path: PathBuf,
+    },
     /// The data belongs to a state machine with another `APPLICATION`. It is unchanged.
     #[non_exhaustive]
     OtherApplication {
@@ -381,6 +387,13 @@ impl StoreError {
                 f,
                 "{} was moved, deleted or replaced while its store was open. A store that was moved is intact: start \
                  the node on its new path. Stop a node before you move its directory",
+                path.display()
+            ),
+            Self::OtherSecret { path } => write!(
+                f,
+                "the store was last used with a secret that this node does not have, so it may belong to another \
+                 cluster: check the directory and the secret file. If it is this cluster's, from before a change of \
+                 the secret, adopt it by deleting {}",
                 path.display()
             ),
             Self::OtherApplication { path, found, expected } => write!(

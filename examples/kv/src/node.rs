@@ -109,7 +109,7 @@ impl<'a> Front<'a> {
         } else if setup.options.tls.is_none() && !setup.options.insecure {
             // Loopback is no exception here, because a password says that not all local users are trusted.
             return Err(format!(
-                "clients need a password, but whoever reaches {} could act as a node, and read and change all data \
+                "clients need a password, but any program that reaches {} could act as a node, and read and change all data \
                  without it: write a secret with `kv secret FILE`, and give it to all nodes as --secret-file. If a \
                  service mesh or a VPN protects the port, add --insecure",
                 args.addresses.listen

@@ -10,6 +10,7 @@ use crate::clock::Epoch;
 use crate::config::{ConfigError, Member};
 use crate::crdt::Crdt;
 use crate::crdt::sync::{AntiEntropy, Cell, Changes, Config, Incarnation};
+use crate::driver::adapter::fingerprint::Fingerprint;
 use crate::driver::adapter::opening::IfMissing;
 use crate::driver::adapter::own_address::{OwnAddress, as_text, network_methods};
 use crate::driver::event_loop::error::StartError;
@@ -68,7 +69,7 @@ impl Setup {
     /// is none: the other replicas then send what they have. Migrates an old store as [`WalStore::open`] does.
     ///
     /// # Errors
-    /// The setup is invalid, the port or the store is in use, the store is of another node or type, or the disk failed.
+    /// The setup is invalid, the port or the store is in use, the store is of another node, type or secret, or the disk failed.
     /// Unlike a member of Raft, a replica with a damaged store retains its id: move the directory aside, and open an empty one.
     pub fn open<S: Syncable>(self, directory: impl AsRef<Path>) -> Result<SyncedCrdt<S>, StartError> {
         self.launch(directory.as_ref(), IfMissing::Create)
@@ -107,10 +108,13 @@ impl Setup {
         store: impl Store<Cell<S>, Changes<S>> + 'static,
     ) -> Result<SyncedCrdt<S>, StartError> {
         self.listen()?;
+        let fingerprint = store.directory().map(|directory| Fingerprint::check(directory, &self.options));
+        let fingerprint = fingerprint.transpose().map_err(StartError::Store)?;
         let max_callers = self.options.limits.requests.saturating_add(self.config.max_unwritten);
         let member = Member { me: self.options.identity.node, config: Arc::new(self.config) };
         let machine = AntiEntropy::<S>::recover(Incarnation { member, epoch: Epoch::random() }, &store, 0)?;
         let hub = Arc::new(Hub::new(&machine, max_callers));
+        fingerprint.map_or(Ok(()), Fingerprint::record).map_err(StartError::Store)?;
         let handle = launch(self.options, machine, store, Router::new(Arc::clone(&hub)))?;
         Ok(SyncedCrdt(Arc::new(Node { handle, hub, max_pending_keys: self.max_pending_keys })))
     }

@@ -166,6 +166,16 @@ impl Options {
         all
     }
 
+    /// The fingerprints of the authorities that the node derives from its secret. Empty without a secret.
+    #[cfg(any(feature = "commit", feature = "crdt", feature = "leaderless"))]
+    pub(in crate::driver) fn fingerprints(&self) -> Vec<String> {
+        #[cfg(feature = "driver-tls")]
+        if let Some(tls) = &self.tls {
+            return tls.fingerprints(self.identity.cluster);
+        }
+        Vec::new()
+    }
+
     /// The address of the socket on which the node listens.
     pub(in crate::driver) fn bound_address(&self) -> Option<SocketAddr> {
         self.listener.as_ref().and_then(socket::bound_address).or_else(|| self.bound.as_ref()?.address())

@@ -87,7 +87,7 @@ impl Tls {
     /// Reads a secret that all nodes of the cluster share. Each node derives the cluster's certificate authority
     /// from it, and issues its own certificate when it starts. Nothing expires.
     ///
-    /// The file has a line of 64 random hexadecimal digits, as `openssl rand -hex 32` prints. Whoever
+    /// The file has a line of 64 random hexadecimal digits, as `openssl rand -hex 32` prints. A program that
     /// knows it can act as any node, so give each cluster its own.
     ///
     /// A change of the file takes effect at the next start. To replace the secret, the file may have a second line: the node proves itself with
@@ -173,6 +173,14 @@ impl Tls {
     #[cfg(feature = "raft")]
     pub(in crate::driver) fn refusal(&self) -> Option<String> {
         lock(&self.refusal).as_ref().map(TlsError::to_string)
+    }
+
+    #[cfg(any(feature = "commit", feature = "crdt", feature = "leaderless"))]
+    pub(super) fn fingerprints(&self, cluster: ClusterId) -> Vec<String> {
+        match &self.source {
+            Source::Files(_) => Vec::new(),
+            Source::Secret(secrets) => secrets.fingerprints(cluster),
+        }
     }
 
     /// The credentials of the node `own`. Fails if the certificate file belongs to another node.

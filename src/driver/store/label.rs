@@ -1,6 +1,6 @@
 //! Small files beside a store that say whose store it is.
 //!
-//! A *label* has a name and a text, and is the file `quorate.NAME`. It is written once, and compared at each
+//! A *label* has a name and a text, and is the file `quorate.NAME`. It is written at one start, and compared at each
 //! later start. It is no part of the store's format: earlier releases ignore files that they do not know, so a
 //! label prevents no rollback. A missing label is never an error, because those releases write none. For the
 //! same reason, an operator can delete a label that is no longer true.
@@ -54,10 +54,16 @@ impl Label {
     ///
     /// A node must be able to start and vote on a full disk. In that case we only warn, and the next start
     /// tries again.
+    #[cfg(feature = "raft")]
     pub(in crate::driver) fn record(&self, text: &str) -> Result<Option<String>, StoreError> {
         if let Some(found) = self.read()? {
             return Ok(Some(found).filter(|found| found != text));
         }
+        self.write(text).map(|()| None)
+    }
+
+    /// As `record`, but atomically replaces any earlier text.
+    pub(in crate::driver) fn write(&self, text: &str) -> Result<(), StoreError> {
         let mut bytes = Vec::new();
         wire::encode_with_checksum(text, FORMAT, usize::MAX, &mut bytes)?;
         match self.replace(&bytes) {
@@ -67,10 +73,11 @@ impl Label {
             }
             Err(error) => return Err(self.failed("writing a label", &error)),
         }
-        Ok(None)
+        Ok(())
     }
 
     /// Deletes the label of data that no longer exists. If that fails, only a small file stays behind.
+    #[cfg(feature = "raft")]
     pub(in crate::driver) fn remove(&self) {
         let _ = self.directory.remove(&self.file);
     }

@@ -104,7 +104,7 @@ pub use self::inspection::{DamagedPart, Flaw, Inspection, StoredReplica};
 pub(super) use self::migration::open_tables;
 pub use self::reader::StoreReader;
 pub(super) use self::view::GroupView;
-#[cfg(feature = "raft")]
+#[cfg(any(feature = "commit", feature = "crdt", feature = "leaderless", feature = "raft"))]
 pub(super) use self::volume::is_full;
 pub(in crate::driver) use self::volume::{is_out_of_descriptors, shortage_pauses};
 

@@ -14,6 +14,7 @@ use super::waiters::Waiters;
 use super::{Coordinating, Event, Node, OnEvent, Resource, ResourceServer, Role, Transactions, Work};
 use crate::commit::{Config, Mode};
 use crate::config::ConfigError;
+use crate::driver::adapter::fingerprint::Fingerprint;
 use crate::driver::adapter::opening::IfMissing;
 use crate::driver::adapter::own_address::{OwnAddress, as_text, network_methods};
 use crate::driver::event_loop::error::StartError;
@@ -310,6 +311,7 @@ impl<W: Work> Setup<W> {
     ) -> Result<Arc<Node<W, M>>, StartError> {
         self.validate(is_served).map_err(StartError::Options)?;
         let mut store = self.open_store::<M>(directory, if_missing)?;
+        let fingerprint = Fingerprint::check(directory, &self.options).map_err(StartError::Store)?;
         let mut catalog = Catalog::load(&store, random())?;
         let slots = if is_served {
             vec![Slot::MAIN]
@@ -340,6 +342,7 @@ impl<W: Work> Setup<W> {
             ShapeError::Changed(error) => StartError::Options(error),
         })?;
         self.own.listen(&mut self.options)?;
+        fingerprint.record().map_err(StartError::Store)?;
 
         host.set_replicas(core::mem::take(&mut self.replicas));
         let limits = self.call_limits();

@@ -14,6 +14,8 @@ mod authority;
 mod certificate_files;
 mod descriptors;
 mod exposure;
+#[cfg(all(feature = "commit", feature = "crdt", feature = "leaderless", feature = "tls"))]
+mod fingerprint;
 mod fixture;
 #[cfg(all(feature = "commit", feature = "coordination", feature = "tokio"))]
 mod lanes;

@@ -44,21 +44,24 @@ fn a_cluster_gets_a_secret_replaces_it_and_refuses_strangers() {
     assert_eq!(one.health().certificate_expiry, None);
     stop(&three);
 
+    // Each member reports its own attempt to dial node 3, or, without a peer, that it has refused a connection.
     // The last stranger trusts the cluster, so only the members' check of its certificate keeps it out.
-    for (secrets, kind, report) in [
-        (&[][..], LinkErrorKind::PlainText, "requires TLS"),
-        (&[OTHER], LinkErrorKind::Handshake, "same secret file"),
-        (&[OLD], LinkErrorKind::Handshake, "same secret file"),
-        (&[OLD, NEW], LinkErrorKind::WrongCertificate, "another secret"),
+    for (secrets, peer, report) in [
+        (&[][..], None, "requires TLS"),
+        (&[OTHER], Some(hosts[2].id), "another secret"),
+        (&[OLD], Some(hosts[2].id), "another secret"),
+        (&[OLD, NEW], None, "another secret"),
     ] {
         hosts.iter().for_each(|host| host.errors.lock().unwrap().clear());
         let stranger = start(&hosts[2], &hosts, (!secrets.is_empty()).then(|| tls(secrets)));
         for member in &hosts[..2] {
             eventually(report, || {
-                let errors = member.errors.lock().unwrap();
-                errors
+                member
+                    .errors
+                    .lock()
+                    .unwrap()
                     .iter()
-                    .any(|it| it.kind == kind && it.peer.is_none() && it.to_string().contains(report))
+                    .any(|it| it.peer == peer && it.to_string().contains(report))
             });
         }
         all_write([&one, &two]);

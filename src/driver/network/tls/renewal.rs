@@ -105,7 +105,7 @@ impl Tls {
         // could forget the last round.
         let open = (self.mode != TlsMode::Require).then(|| {
             let text = format!(
-                "the TLS mode `{}` accepts plain text, so whoever reaches this node's port can act as a member: \
+                "the TLS mode `{}` accepts plain text, so any host that reaches this node's port can act as a member: \
                  finish the switch to the mode `require`",
                 self.mode
             );

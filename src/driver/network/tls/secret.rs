@@ -80,12 +80,24 @@ impl Secrets {
         }
     }
 
+    /// For each secret, the first half of the SHA-256 of its authority's public key. That reveals no more about the
+    /// secret than a node's certificate does.
+    #[cfg(any(feature = "commit", feature = "crdt", feature = "leaderless"))]
+    pub(super) fn fingerprints(&self, cluster: ClusterId) -> Vec<String> {
+        let fingerprint = |secret: &String| {
+            let hash =
+                ring::digest::digest(&ring::digest::SHA256, Authority::derive(secret, cluster).der_bytes());
+            hash.as_ref()[..16].iter().map(|byte| format!("{byte:02x}")).collect()
+        };
+        core::iter::once(&self.first).chain(&self.second).map(fingerprint).collect()
+    }
+
     /// Issues a certificate for the node `own`.
     pub(super) fn credentials(&self, own: Identity) -> Result<Credentials, Box<dyn Error>> {
-        let signer = Authority::derive(&self.first, own.cluster)?;
+        let signer = Authority::derive(&self.first, own.cluster);
         let mut trusted = vec![signer.certificate()?];
         if let Some(second) = &self.second {
-            trusted.push(Authority::derive(second, own.cluster)?.certificate()?);
+            trusted.push(Authority::derive(second, own.cluster).certificate()?);
         }
         let key = KeyPair::generate_for(&PKCS_ED25519)?;
         let mut params = everlasting(vec![name::of(own)], &format!("node {}", own.node.0))?;
@@ -134,13 +146,14 @@ fn everlasting(dns_names: Vec<String>, common_name: &str) -> Result<CertificateP
 struct Authority(Ed25519KeyPair);
 
 impl Authority {
-    fn derive(secret: &str, cluster: ClusterId) -> Result<Self, rcgen::Error> {
+    fn derive(secret: &str, cluster: ClusterId) -> Self {
         let mut seed = [0; 32];
         let info = [MEMBER_LABEL, &cluster.0.to_be_bytes()];
         let key = Salt::new(HKDF_SHA256, SALT).extract(secret.as_bytes());
-        let filled = key.expand(&info, HKDF_SHA256).and_then(|output| output.fill(&mut seed));
-        let pair = filled.ok().and_then(|()| Ed25519KeyPair::from_seed_unchecked(&seed).ok());
-        pair.map(Self).ok_or(rcgen::Error::RingUnspecified)
+        key.expand(&info, HKDF_SHA256)
+            .and_then(|output| output.fill(&mut seed))
+            .expect("SHA-256 has 32 bytes");
+        Self(Ed25519KeyPair::from_seed_unchecked(&seed).expect("any 32 bytes are a seed"))
     }
 
     fn params() -> Result<CertificateParams, rcgen::Error> {
