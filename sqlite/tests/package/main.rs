@@ -1,6 +1,7 @@
 //! The package, mostly without a node. `examples/sqlite` runs it on real processes.
 
 mod commands;
+mod digest;
 mod export;
 mod fixture;
 mod foreign_keys;
@@ -10,5 +11,6 @@ mod migrations;
 mod nodes;
 mod queries;
 mod random;
+mod released_digests;
 #[cfg(target_os = "linux")]
 mod temporary_files;
