@@ -257,7 +257,7 @@ impl Application<Hosted> for Router {
         match report {
             Report::Replica(notice) => self.route(notice, node),
             Report::Halted(halt, constants) => {
-                node.inbox.stop(Stop::Failed(self.explain(halt, constants, node)))
+                node.inbox.stop(Stop::Failed(self.explain(halt, constants, node)));
             }
             Report::Captured(id, capture) => {
                 let waiter = lock(&self.state.waiters).remove(id);
