@@ -39,8 +39,9 @@ pub struct NetworkArgs {
     #[arg(long, value_name = "FILE", requires = "tls_ca", conflicts_with = SECRET_FILE.id)]
     tls_cert: Option<PathBuf>,
     /// The private key of --tls-cert.
+    // A script may pass the key itself, which begins with dashes. As an unknown option, clap would print it.
     #[cfg(feature = "tls")]
-    #[arg(long, value_name = "FILE", requires = "tls_ca", conflicts_with = SECRET_FILE.id)]
+    #[arg(long, allow_hyphen_values = true, value_name = "FILE", requires = "tls_ca", conflicts_with = SECRET_FILE.id)]
     tls_key: Option<PathBuf>,
     /// To give a running cluster a secret or certificates, restart all nodes with `accept`, then with `dial`, then
     /// with `require` (the default). Only `require` keeps strangers out.

@@ -15,7 +15,8 @@ pub(crate) struct ClientTls {
     #[arg(long, value_name = "FILE", requires = "client_key")]
     client_cert: Option<PathBuf>,
     /// The private key of that certificate.
-    #[arg(long, value_name = "FILE", requires = "client_cert")]
+    // A script may pass the key itself, which begins with dashes. As an unknown option, clap would print it.
+    #[arg(long, allow_hyphen_values = true, value_name = "FILE", requires = "client_cert")]
     client_key: Option<PathBuf>,
     /// Admits only clients with a certificate from this authority.
     #[arg(long, value_name = "FILE", requires = "client_cert")]

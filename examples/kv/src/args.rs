@@ -172,7 +172,8 @@ pub(crate) struct ClientArgs {
     #[arg(long, value_name = "FILE", requires = "client_key")]
     pub(crate) client_cert: Option<PathBuf>,
     /// A PEM file with the key of --client-cert.
-    #[arg(long, value_name = "FILE", requires = "client_cert")]
+    // A script may pass the key itself, which begins with dashes. As an unknown option, clap would print it.
+    #[arg(long, allow_hyphen_values = true, value_name = "FILE", requires = "client_cert")]
     pub(crate) client_key: Option<PathBuf>,
     /// The memory for the requests of all clients that write a pipeline before they read its replies.
     #[arg(long, value_name = "SIZE", default_value_t = MAX_BACKLOG, value_parser = parse_size::<usize>)]

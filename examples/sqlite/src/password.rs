@@ -10,7 +10,8 @@ pub struct Password(String);
 impl Password {
     /// Ignores the byte order mark, the spaces and the line end that editors add.
     pub fn read(file: &Path) -> Result<Self, String> {
-        let invalid = |problem: &str| format!("--password-file {}: {problem}", file.display());
+        // The error omits the path, because someone may have given the password itself.
+        let invalid = |problem: &str| format!("--password-file: {problem}");
         let text = fs::read_to_string(file).map_err(|error| invalid(&error.to_string()))?;
         let line = text.trim_start_matches('\u{feff}').trim();
         if line.is_empty() || line.contains(char::is_control) {

@@ -13,7 +13,9 @@ pub mod disk {
 
 pub use crate::replicated::addresses::{AddressBook, PeerChange, Place};
 pub use crate::replicated::allowance::HostSpace;
-pub use crate::replicated::application::{Application, Constants, Hooks, PreparedCommand, Retainable};
+pub use crate::replicated::application::{
+    Application, Constants, Hooks, PreparedCommand, Retainable, Sequel,
+};
 pub use crate::replicated::backup::sources::{UtcTime, plan_service};
 pub use crate::replicated::budget::TIME_SLICE;
 pub use crate::replicated::codec::{PartSource, encoding_at};

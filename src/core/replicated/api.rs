@@ -389,6 +389,8 @@ pub enum Halt {
     ForeignState,
     /// The log or the snapshot has this version, which is below [`MIN_VERSION`](super::StateMachine::MIN_VERSION).
     RetiredVersion(u32),
+    /// The values of a shard that has moved into this group cannot be decoded, usually because their type has changed.
+    UnreadableShard,
 }
 
 /// The timers of a replica.
@@ -587,6 +589,9 @@ impl fmt::Display for Halt {
             Self::UnreadableCommand(index) => write!(f, "the command at {index} does not fit the type `Command`: {UNDO_CHANGE}"),
             Self::UnreadableSnapshot(index) => {
                 write!(f, "the snapshot up to {index} does not fit the type `Snapshot`: {UNDO_CHANGE}")
+            }
+            Self::UnreadableShard => {
+                write!(f, "a shard that has moved here does not fit the type `Keyed::Value`: {UNDO_CHANGE}")
             }
             Self::RetiredVersion(version) => write!(
                 f,

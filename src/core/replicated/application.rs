@@ -13,7 +13,7 @@ use core::time::Duration;
 use super::codec::{PartSource, measure};
 use super::digest::ResponseHash;
 use super::parts::{ApplicationParts, decode_application_part};
-use super::{ActiveLevel, Data, Encoded, PartOf, StateMachine};
+use super::{ActiveLevel, Data, Encoded, Halt, PartOf, StateMachine};
 use crate::raft::Index;
 use crate::wire::Encoding;
 
@@ -54,6 +54,16 @@ impl PreparedCommand {
     }
 }
 
+/// What a command requires of its replica. The command of a shard's group may contain encoded values of another
+/// group, with a version of their own, which the replica cannot check itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Sequel {
+    /// The state lacks values that the other replicas have, so it must answer nothing more.
+    Halt(Halt),
+    /// The command had values of an older version, so it must leave the log soon (see `retirement.rs`).
+    Retire,
+}
+
 /// The methods of a [`StateMachine`] whose signatures use none of its associated types.
 pub trait Hooks {
     fn constants(&self) -> Constants;
@@ -65,6 +75,7 @@ pub trait Hooks {
     fn index_jumped(&mut self, from: Index, to: Index);
     fn digest(&self) -> Option<u64>;
     fn is_copying_snapshot(&self) -> bool;
+    fn take_sequel(&mut self) -> Option<Sequel>;
 
     /// Decodes a part of a snapshot, and restores it. Returns false if `part` cannot be decoded as a part of
     /// the application's state, for example because it describes a session.
@@ -165,6 +176,10 @@ impl<S: StateMachine> Hooks for S {
 
     fn is_copying_snapshot(&self) -> bool {
         StateMachine::is_copying_snapshot(self)
+    }
+
+    fn take_sequel(&mut self) -> Option<Sequel> {
+        StateMachine::take_sequel(self)
     }
 
     fn restore_part(&mut self, part: &[u8]) -> bool {

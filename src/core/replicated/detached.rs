@@ -4,7 +4,7 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::application::Application;
+use super::application::{Application, Sequel};
 use super::applier::Replicated;
 use super::archive::Sealed;
 use super::codec::{Encoder, take_parts};
@@ -72,7 +72,10 @@ impl<S: Application> Detached<S> {
         match entry.command().map(|operation| self.state.apply(index, operation.clone())) {
             Some(Outcome::Unreadable) => Err(Halt::UnreadableCommand(index)),
             Some(Outcome::Retired) => Err(Halt::RetiredVersion(self.state.version)),
-            _ => self.check_support(),
+            _ => match self.state.application.take_sequel() {
+                Some(Sequel::Halt(halt)) => Err(halt),
+                Some(Sequel::Retire) | None => self.check_support(),
+            },
         }
     }
 

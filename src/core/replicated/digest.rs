@@ -18,6 +18,10 @@
 //! A state without a digest of its own compares a hash of its responses (see `digest/responses.rs`). A digest
 //! of that kind is never compared with one that the application has computed, because a new release may add
 //! a `digest` while the other replicas still lack it.
+//!
+//! For a state on disk, that hash covers only a *window*: the responses since the previous comparison. A wrong
+//! response shows in one window and in no later one. So a replica compares every window, even while it catches
+//! up, and the members remember their windows in order to settle a dispute about an old one.
 
 mod responses;
 
@@ -39,6 +43,9 @@ use crate::versions::CHECKS_LEVEL;
 /// How many recent digests we keep for each member. A member that lags by more comparisons than this is not
 /// compared.
 const REPORTS_MAX: usize = 8;
+/// The same for windows. That is about an hour of writes with the default `clock_interval`. A replica that
+/// differs in an older window stays suspected.
+const WINDOWS_MAX: usize = 4096;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
@@ -56,7 +63,8 @@ pub(super) struct Digests {
     overruled: Option<Index>,
     /// Whether the cell [`OVERRULED`] is set.
     is_verdict_stored: bool,
-    /// The recent digests of each member, including ourselves, by index. Empty until the first dispute.
+    /// The recent digests of each member, including ourselves, by index. Except for our own windows, it is
+    /// empty until the first dispute.
     reports: BTreeMap<NodeId, BTreeMap<Index, u64>>,
 }
 
@@ -105,14 +113,6 @@ impl Digests {
     fn is_comparable(&self, digest: u64) -> bool {
         self.latest.is_some_and(|(_, own, _)| ResponseHash::is_digest(own) == ResponseHash::is_digest(digest))
     }
-
-    fn record(&mut self, node: NodeId, index: Index, digest: u64) {
-        let digests = self.reports.entry(node).or_default();
-        digests.insert(index, digest);
-        if digests.len() > REPORTS_MAX {
-            digests.pop_first();
-        }
-    }
 }
 
 impl<S: Application> Replica<S> {
@@ -142,11 +142,26 @@ impl<S: Application> Replica<S> {
 
     /// Whether half a `clock_interval` has passed since we last hashed the state. Without this limit,
     /// replaying the log would hash the whole state at every old `TakeDigest` entry.
+    /// Windows cost nothing to compute, and none may be skipped.
     pub(super) fn is_digest_due(&self, now: Time) -> bool {
-        !self
-            .digests
-            .latest
-            .is_some_and(|(.., at)| at <= now && now.since(at) < self.config.clock_interval / 2)
+        self.digests.latest.is_none_or(|(_, digest, at)| {
+            self.is_window(digest) || at > now || now.since(at) >= self.config.clock_interval / 2
+        })
+    }
+
+    /// Whether `digest` covers only the responses since the previous comparison. An agreement on it then says
+    /// nothing about earlier commands.
+    const fn is_window(&self, digest: u64) -> bool {
+        self.applier.external.is_some() && ResponseHash::is_digest(digest)
+    }
+
+    fn record_digest(&mut self, node: NodeId, index: Index, digest: u64) {
+        let limit = if self.is_window(digest) { WINDOWS_MAX } else { REPORTS_MAX };
+        let digests = self.digests.reports.entry(node).or_default();
+        digests.insert(index, digest);
+        if digests.len() > limit {
+            digests.pop_first();
+        }
     }
 
     pub(super) fn take_digest(&mut self, cx: &mut impl Context<Self>) {
@@ -166,8 +181,8 @@ impl<S: Application> Replica<S> {
         };
         let Some(digest) = digest else { return };
         (self.digests.latest, self.digests.is_stale) = (Some((index, digest, now)), false);
-        if !self.digests.reports.is_empty() {
-            self.digests.record(self.raft().id(), index, digest);
+        if !self.digests.reports.is_empty() || self.is_window(digest) {
+            self.record_digest(self.raft().id(), index, digest);
             self.judge_digests(index, cx);
         }
         if self.raft().is_leader() {
@@ -186,6 +201,10 @@ impl<S: Application> Replica<S> {
         if differs && self.digests.is_comparable(digest) {
             let first = self.digests.suspicion.map_or(index, |suspicion| suspicion.first);
             self.digests.suspicion = Some(Suspicion { first, last: index, leader: peer });
+            if self.is_window(digest) {
+                // That leader may have restarted since, and forgotten this window.
+                self.record_digest(peer, index, digest);
+            }
             // Digests depend only on committed entries, so the notice need not wait for an fsync.
             cx.notify_immediate(Notice::Diverged { peer, index });
             self.continue_dispute(cx);
@@ -209,7 +228,11 @@ impl<S: Application> Replica<S> {
         self.digests
             .reports
             .retain(|node, _| members.get(*node).is_some_and(|it| it.status != Status::Removed));
-        let Some((index, digest, _)) = self.digests.latest else { return };
+        let Some((latest, digest, _)) = self.digests.latest else { return };
+        // Only the window in which we differed can show who is wrong.
+        let window = self.digests.suspicion.filter(|_| self.is_window(digest));
+        let window = window.and_then(|it| Some((it.last, self.digests.report(self.raft().id(), it.last)?)));
+        let (index, digest) = window.unwrap_or((latest, digest));
         let is_disputed = self.digests.suspicion.is_some()
             || self.is_overruled()
             || self.digests.reports_at(index).any(|(_, other)| other != digest);
@@ -275,9 +298,9 @@ impl<S: Application> Replica<S> {
             return;
         }
         if let Some((latest, own, _)) = self.digests.latest {
-            self.digests.record(self.raft().id(), latest, own);
+            self.record_digest(self.raft().id(), latest, own);
         }
-        self.digests.record(from, index, digest);
+        self.record_digest(from, index, digest);
         self.judge_digests(index, cx);
     }
 
@@ -291,10 +314,11 @@ impl<S: Application> Replica<S> {
                 self.digests.reports.contains_key(&leader)
                     || self.raft().leader().is_some_and(|it| it != leader)
             };
-            if self.digests.suspicion.is_some_and(|it| it.last <= index && is_informed(it.leader)) {
+            let is_covered = |disputed| disputed == index || (disputed < index && !self.is_window(own));
+            if self.digests.suspicion.is_some_and(|it| is_covered(it.last) && is_informed(it.leader)) {
                 self.digests.suspicion = None;
             }
-            if self.digests.overruled.is_some_and(|at| at <= index) && self.covers_history(own) {
+            if self.digests.overruled.is_some_and(|at| at <= index) && !self.is_window(own) {
                 self.digests.overruled = None;
                 self.applier.is_overruled = false;
                 if take(&mut self.digests.is_verdict_stored) {
@@ -329,13 +353,6 @@ impl<S: Application> Replica<S> {
             self.digests.is_verdict_stored = true;
             cx.persist(Record::Put { cell: OVERRULED, value: Cell::Overruled(index) });
         }
-    }
-
-    /// Whether `digest` depends on all earlier commands, so that an agreement on it shows that a replica is
-    /// right again. A state on disk hashes only the responses since the previous comparison, so no agreement
-    /// overturns a verdict on such a digest.
-    fn covers_history(&self, digest: u64) -> bool {
-        self.applier.external.is_none() || !ResponseHash::is_digest(digest)
     }
 
     fn is_majority(&self, index: Index, counts: impl Fn(u64) -> bool) -> bool {

@@ -48,10 +48,14 @@ impl<S: Application> Replica<S> {
         let is_new_version = self.version() > self.retirement.version;
         self.retirement.version = self.version();
         if self.retirement.has_history && (is_new_version || adds_checksums) {
-            let previous = Index(self.applied().0.saturating_sub(1));
-            self.applier.raft.retire_entries(previous);
-            self.retirement.until_save = DELAY_INTERVALS;
+            self.retire_entries(Index(self.applied().0.saturating_sub(1)));
         }
+    }
+
+    /// Plans a snapshot that replaces the entries up to `last`.
+    pub(super) fn retire_entries(&mut self, last: Index) {
+        self.applier.raft.retire_entries(last);
+        self.retirement.until_save = DELAY_INTERVALS;
     }
 
     pub(super) fn on_retirement_interval(&mut self, now: Time) {

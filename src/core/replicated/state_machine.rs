@@ -6,6 +6,7 @@ use core::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::application::Sequel;
 use crate::raft::Index;
 use crate::wire::Encoding;
 
@@ -248,5 +249,11 @@ pub trait StateMachine: Default {
     /// call this method.
     fn is_copying_snapshot(&self) -> bool {
         false
+    }
+
+    /// What the replica must do after the latest command. Only the group of a shard implements it.
+    #[doc(hidden)]
+    fn take_sequel(&mut self) -> Option<Sequel> {
+        None
     }
 }

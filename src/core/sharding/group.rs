@@ -15,6 +15,7 @@ use super::{
     GroupAnswer, GroupCommand, GroupQuery, GroupResponse, Key, KeyRange, Keyed, Obstacle, Refusal, StepReply,
 };
 use crate::raft::Index;
+use crate::replicated::application::Sequel;
 use crate::replicated::codec::encoding_at;
 use crate::replicated::{ActiveLevel, CommandNumber, PartOf, StateMachine};
 use crate::versions::ARRIVAL_LEVEL;
@@ -181,7 +182,7 @@ impl<S: Keyed> StateMachine for Group<S> {
 
     fn set_version(&mut self, version: u32) {
         // Put the parked values (see `arrival.rs`) back into the state, so that the upgrade converts them
-        // too. If one cannot be decoded, they all stay parked, and the move is blocked at `Action::Serve`.
+        // too. If one cannot be decoded, they all stay parked, and we halt at `Action::Serve`.
         self.member.unpark(&mut self.state);
         self.member.version = version;
         self.state.set_version(version);
@@ -222,6 +223,10 @@ impl<S: Keyed> StateMachine for Group<S> {
     fn is_copying_snapshot(&self) -> bool {
         self.state.is_copying_snapshot()
     }
+
+    fn take_sequel(&mut self) -> Option<Sequel> {
+        self.member.sequel.take()
+    }
 }
 
 impl<S: Keyed> Values for S {
@@ -255,5 +260,9 @@ impl<S: Keyed> Values for S {
 
     fn converted(&self, values: Changes, from: u32, to: u32) -> Option<Changes> {
         convert(self, values, from, to)
+    }
+
+    fn min_version(&self) -> u32 {
+        S::MIN_VERSION
     }
 }

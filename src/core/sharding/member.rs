@@ -16,6 +16,8 @@ use super::step::{Action, Body, Cursor, Piece, Reply, Scan};
 use super::tree::Tree;
 use super::{Export, GroupLimits, Key, KeyRange, MoveId, Obstacle, Refusal, Route, Step};
 use crate::raft::Index;
+use crate::replicated::Halt;
+use crate::replicated::application::Sequel;
 use crate::versions::ARRIVAL_LEVEL;
 use crate::wire;
 
@@ -35,6 +37,8 @@ pub(super) trait Values {
     fn discard(&mut self, range: &KeyRange, limit: usize) -> usize;
     /// Converts values from one version of the application to a later one. `None` if one is unreadable.
     fn converted(&self, values: Changes, from: u32, to: u32) -> Option<Changes>;
+    /// The oldest version whose values the application can convert.
+    fn min_version(&self) -> u32;
 }
 
 /// The sharding state of a data group, which each replica keeps beside the application's state.
@@ -53,6 +57,10 @@ pub(super) struct Member {
     pub(super) parked: Tree<Key, Bytes>,
     pub(super) owned: Ranges,
     pub(super) sessions: Sessions,
+    /// Why we have rejected a chunk of the current move, if this release may be the cause. Like `sequel`, it
+    /// belongs to this replica alone, and is in no snapshot.
+    rejection: Option<Halt>,
+    pub(super) sequel: Option<Sequel>,
 }
 
 /// The small fields of a `Member`, which a snapshot stores together as its first part.
@@ -231,10 +239,19 @@ impl Member {
             (Role::Destination(Destination { range, cursor: None, .. }), Action::Serve) => {
                 let range = range.clone();
                 if !self.unpark(values) {
+                    self.sequel = Some(Sequel::Halt(Halt::UnreadableShard));
                     return Reply::Blocked(Obstacle::Unreadable);
                 }
                 self.owned.add(range);
                 self.end()
+            }
+            // The mover sends `Serve` only after the group has imported everything. So the release that first
+            // applied these entries could read the chunk that we have rejected, and going on would lose the
+            // shard. We cannot halt at the chunk itself, because one that no release can read must only block
+            // its move.
+            (Role::Destination(_), Action::Serve) => {
+                self.sequel = self.rejection.map(Sequel::Halt);
+                Reply::Blocked(Obstacle::Conflict)
             }
             (Role::Destination(Destination { range, .. }), Action::Undo)
             | (Role::Dropping(range), Action::Undo | Action::Release(_)) => {
@@ -295,6 +312,7 @@ impl Member {
             _ => return Reply::Blocked(Obstacle::Conflict),
         };
         self.head.last_move = id;
+        self.rejection = None;
         reply
     }
 
@@ -313,6 +331,11 @@ impl Member {
         Reply::Dropping
     }
 
+    const fn reject(&mut self, cause: Halt) -> Reply {
+        self.rejection = Some(cause);
+        Reply::Blocked(Obstacle::Unreadable)
+    }
+
     fn import(&mut self, piece: Piece, values: &mut dyn Values) -> Reply {
         let Role::Destination(destination) = &mut self.head.role else { return Reply::Ended };
         if piece.version > self.version {
@@ -326,17 +349,21 @@ impl Member {
         let body = body.filter(|body| body.values.iter().all(|(key, _)| destination.range.contains(key)));
         let Some(mut body) = body else { return Reply::Blocked(Obstacle::Unreadable) };
         if self.level >= ARRIVAL_LEVEL && version < self.version {
+            if version < values.min_version() {
+                return self.reject(Halt::RetiredVersion(version));
+            }
             let converted = values.converted(body.values, version, self.version);
-            let Some(converted) = converted else { return Reply::Blocked(Obstacle::Unreadable) };
+            let Some(converted) = converted else { return self.reject(Halt::UnreadableShard) };
             if !converted.iter().all(|(key, _)| destination.range.contains(key)) {
                 return Reply::Blocked(Obstacle::Unreadable);
             }
             body.values = converted;
+            self.sequel = Some(Sequel::Retire);
         }
         let is_parked = |key: &&Key| self.parked.get(key).is_some();
         let replaced: Vec<_> = body.values.iter().map(|(key, _)| key).filter(is_parked).cloned().collect();
         if !values.replace(body.values) {
-            return Reply::Blocked(Obstacle::Unreadable);
+            return self.reject(Halt::UnreadableShard);
         }
         for key in &replaced {
             self.parked.remove(key);

@@ -237,7 +237,9 @@ fn read_lines(path: &Path) -> Result<Vec<String>, TlsError> {
         // A script may pass the content of a file where its name belongs. The error must not repeat that.
         let name = path.to_string_lossy();
         let last = path.file_name().unwrap_or_default().to_string_lossy();
-        if name.contains("PRIVATE KEY") || last.split_whitespace().any(secret::resembles_secret) {
+        // Kubernetes shows a PEM file in base64, where it begins with the second of these.
+        let is_key = ["PRIVATE KEY", "LS0tLS1CRUdJTi"].iter().any(|mark| name.contains(mark));
+        if is_key || secret::contains_secret(&last) {
             let problem = "looks like a key or a secret: put that into a file, and give the file's name";
             return TlsError::new(Path::new("the file name"), problem);
         }

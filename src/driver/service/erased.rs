@@ -13,7 +13,7 @@ use super::Served;
 use crate::driver::runtime::monitor::{Monitor, block_on};
 use crate::driver::runtime::{Runtime, catch_unwind, lock, spawn_thread};
 use crate::internal::replicated::{
-    Application, Constants, Hooks, PartSource, PreparedCommand, ResponseHash, Retainable,
+    Application, Constants, Hooks, PartSource, PreparedCommand, ResponseHash, Retainable, Sequel,
 };
 use crate::raft::Index;
 use crate::replicated::{ActiveLevel, Data, Encoded, Halt};
@@ -153,11 +153,14 @@ pub(super) struct Erased {
     /// The index of the entry for which `apply` or `advance` is running. After a panic it stays set, which
     /// tells `Hosted` the entry to blame.
     pub(super) applying: Option<Index>,
+    /// Taken from the state together with the response, so that a command needs no further lock.
+    sequel: Option<Sequel>,
 }
 
 impl Erased {
     pub(super) fn new(state: Box<dyn AnyState>, runtime: Runtime) -> Self {
-        Self { constants: (*state).constants(), runtime, state: Arc::new(Mutex::new(state)), applying: None }
+        let constants = (*state).constants();
+        Self { constants, runtime, state: Arc::new(Mutex::new(state)), applying: None, sequel: None }
     }
 }
 
@@ -174,7 +177,9 @@ impl Application for Erased {
 
     fn apply(&mut self, index: Index, command: &Encoded) -> Option<Response> {
         self.applying = Some(index);
-        let response = lock(&self.state).apply(index, command);
+        let mut state = lock(&self.state);
+        let response = state.apply(index, command);
+        self.sequel = Hooks::take_sequel(&mut **state);
         self.applying = None;
         response
     }
@@ -261,6 +266,10 @@ impl Hooks for Erased {
 
     fn is_copying_snapshot(&self) -> bool {
         Arc::strong_count(&self.state) > 1
+    }
+
+    fn take_sequel(&mut self) -> Option<Sequel> {
+        self.sequel.take()
     }
 
     fn restore_part(&mut self, part: &[u8]) -> bool {

@@ -2,8 +2,8 @@
 //! [`APPLICATION`](crate::replicated::StateMachine::APPLICATION) in a label beside the store (see `store/label.rs`).
 //!
 //! We check the name before the program sees any data, but record it only once the store has been recovered.
-//! Otherwise a failed start of the wrong program would claim a directory without a name, and lock the right
-//! program out.
+//! Otherwise a start that is refused would claim a directory without a name, and lock the right program out. A wrong
+//! program that starts, and halts only at an entry, does claim it. The error then says which file to delete.
 
 use std::path::Path;
 

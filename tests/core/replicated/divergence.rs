@@ -245,7 +245,7 @@ impl<const IS_SORTED: bool> StateMachine for Seats<IS_SORTED> {
 /// Sells a seat in each of 30 seconds, with snapshots and restarts. Returns whether any replica reported a divergence.
 fn reports_divergence<const IS_SORTED: bool>() -> bool {
     let mut cluster = cluster::<Seats<IS_SORTED>>(|config| {
-        (config.compact_after_bytes, config.raft.trailing_entries) = (500, 0)
+        (config.compact_after_bytes, config.raft.trailing_entries) = (500, 0);
     });
     let mut is_reported = false;
     for (second, node) in (0..30).zip(NODES.into_iter().cycle()) {

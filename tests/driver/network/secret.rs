@@ -92,6 +92,9 @@ fn a_file_without_a_random_secret_is_refused_and_not_quoted() {
         (format!("{OLD}é"), "not 64 hexadecimal digits"),
         (format!("{OLD}{NEW}"), "a line of its own"),
         ("deadbeef".repeat(8), "not random"),
+        (format!("{:064}", 1), "not random"),
+        ("1234567890".repeat(7)[..64].to_owned(), "not random"),
+        (OLD.chars().flat_map(|digit| [digit, '\0']).collect(), "UTF-16"),
         (format!("{OLD}\n{OLD}"), "twice"),
         (format!("{OLD}\n{NEW}\n{OTHER}"), "has 3 secrets"),
     ] {
@@ -104,6 +107,10 @@ fn a_file_without_a_random_secret_is_refused_and_not_quoted() {
 
 #[test]
 fn no_error_quotes_a_key_or_a_secret() {
+    for name in [format!("\"{OLD}\""), format!("\u{feff}{OLD}"), format!("{OLD},{NEW}")] {
+        let error = Tls::from_secret_file(name).unwrap_err();
+        assert!(!quotes(&format!("{error} {error:?}"), OLD), "{error}");
+    }
     let error = Tls::from_secret_file(OLD).unwrap_err();
     assert!(
         error.to_string().contains("put that into a file") && !quotes(&format!("{error:?}"), OLD),

@@ -1,6 +1,7 @@
 //! Sharded services.
 
 mod backups;
+mod changed_values;
 mod disasters;
 mod disputes;
 mod failures;

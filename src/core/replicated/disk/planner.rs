@@ -188,12 +188,11 @@ impl Plan {
     ) -> Option<ResponseHash> {
         let mut runs = self.runs.iter().zip(responses).peekable();
         let mut finished = None;
-        if self.old > 0 {
-            *recent = None;
-        }
-        for (offset, entry) in self.entries.iter().enumerate().skip(self.old) {
+        for (offset, entry) in self.entries.iter().enumerate() {
             if let Some((_, (_, next))) = runs.next_if(|(run, _)| **run == offset) {
                 *recent = recent.map(|hash| hash.followed_by(*next));
+            } else if offset < self.old && matches!(entry.command(), Some(Operation::Write { .. })) {
+                *recent = None;
             } else if entry.command() == Some(&Operation::TakeDigest) {
                 finished = recent.replace(ResponseHash::EMPTY);
             }

@@ -17,7 +17,7 @@ use super::window::Window;
 use crate::id::RequestId;
 use crate::machine::Context;
 use crate::raft::{Index, Position, Term};
-use crate::replicated::application::Application;
+use crate::replicated::application::{Application, Sequel};
 use crate::replicated::sessions::Outcome;
 use crate::replicated::{Cause, CommandNumber, Error, Halt, Notice, Operation, Replica, SessionId, Timer};
 
@@ -48,6 +48,11 @@ impl<S: Application> Replica<S> {
         let may_have_ids = matches!(outcome, Some(Outcome::Written(_) | Outcome::Opened(..)));
         if may_have_ids || self.level() > 0 {
             self.end_founding(cx);
+        }
+        match self.applier.state.application.take_sequel() {
+            Some(Sequel::Halt(halt)) => return self.stop(halt, cx),
+            Some(Sequel::Retire) => self.retire_entries(index),
+            None => {}
         }
         let mut response = None;
         match outcome {

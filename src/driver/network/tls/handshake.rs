@@ -83,7 +83,8 @@ impl Handshaker {
         let shaken = self.shake_hands(stream, self.runtime.now()).await.map_err(|error| match error.kind() {
             io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => refusal(
                 LinkErrorKind::Handshake,
-                "the peer closed it during the TLS handshake: if the peer has no TLS yet, use the mode `accept` here",
+                "the peer closed it during the TLS handshake: give it the secret or a certificate. While a running \
+                 cluster switches to TLS, use the mode `accept` here",
             ),
             _ => error,
         });

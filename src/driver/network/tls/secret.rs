@@ -7,6 +7,7 @@
 //! Nodes of different releases must derive the same authority, so the constants below can never change.
 
 use core::error::Error;
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
 use rcgen::{
@@ -69,15 +70,15 @@ impl Secrets {
     }
 
     /// Fails if the file now holds other secrets. An operator who has removed a leaked one must learn that we
-    /// still accept it. An unreadable file is no problem, because it may have been provided only for the start.
+    /// still accept it. An unreadable or empty file is no problem, because it may have been provided only for
+    /// the start.
     pub(super) fn require_unchanged(&self) -> Result<(), TlsError> {
-        match Self::read(&self.path) {
-            Ok(now) if now != *self => Err(TlsError::new(
-                &self.path,
-                "has changed, but a secret is read only at the start: restart the node",
-            )),
-            _ => Ok(()),
+        let has_text = read_lines(&self.path).is_ok_and(|lines| lines.iter().any(|line| !line.is_empty()));
+        if has_text && Self::read(&self.path)? != *self {
+            let problem = "has changed, but a secret is read only at the start: restart the node";
+            return Err(TlsError::new(&self.path, problem));
         }
+        Ok(())
     }
 
     /// For each secret, the first half of the SHA-256 of its authority's public key. That reveals no more about the
@@ -114,23 +115,31 @@ impl Secrets {
     }
 }
 
-/// Whether `text` has the form of a secret, or of several without a separator.
-pub(super) fn resembles_secret(text: &str) -> bool {
-    text.len() >= DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+/// Whether `text` contains most of a secret, whatever surrounds it.
+pub(super) fn contains_secret(text: &str) -> bool {
+    text.split(|char: char| !char.is_ascii_hexdigit()).any(|digits| digits.len() > DIGITS * 3 / 4)
 }
 
 /// Why `line` is no secret. Any caller sees a node's certificate, and can test guesses against it offline. So we
-/// accept only the output of a generator, and nothing that a person would think up.
+/// accept only the form that a generator gives, and reject the patterns that people type to fill it.
 fn flaw(line: &str) -> Option<String> {
-    if !resembles_secret(line) {
+    if line.contains('\0') {
+        Some("is UTF-16 or binary: save the file as UTF-8".to_owned())
+    } else if line.len() < DIGITS || !line.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         Some(format!("is not {DIGITS} hexadecimal digits: {REMEDY}"))
     } else if line.len() > DIGITS {
         Some(format!("has {} digits, and not {DIGITS}: put each secret on a line of its own", line.len()))
-    } else if line[..DIGITS / 2] == line[DIGITS / 2..] {
+    } else if repeats_itself(line.as_bytes()) {
         Some(format!("repeats itself, and so is not random: {REMEDY}"))
     } else {
         None
     }
+}
+
+/// Whether a run of digits occurs twice. For a random secret, the chance of that is below one in 10^11.
+fn repeats_itself(digits: &[u8]) -> bool {
+    let mut seen = HashSet::new();
+    !digits.windows(12).all(|run| seen.insert(run))
 }
 
 /// The parameters of a certificate that is valid whatever a host's clock says.

@@ -126,8 +126,8 @@ pub trait DiskStateMachine: Sized + Send + 'static {
     /// As [`StateMachine::digest`]. It is called about once a second while there are writes, and the next batch waits for it. So
     /// for large data, update a hash in each transaction.
     ///
-    /// With the default, the replicas compare the responses since their previous comparison. A node skips the comparison that
-    /// follows its start. One that a majority has contradicted must be replaced, because later responses prove nothing about its data.
+    /// With the default, the replicas compare the responses since their previous comparison. A node skips the
+    /// comparison that its restart interrupts. One that a majority has contradicted must be replaced, because later responses prove nothing about its data.
     ///
     /// # Errors
     /// The node stops.

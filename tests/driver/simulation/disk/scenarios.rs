@@ -105,6 +105,31 @@ fn without_a_digest_a_wrong_response_stops_its_replica() {
     });
 }
 
+#[test]
+fn without_a_digest_a_wrong_response_is_found_while_catching_up() {
+    scripted(async |sim, options| {
+        options.set(Some(Trouble::NoDigest));
+        sim.tolerate_node_errors();
+        let nodes = cluster(sim, &options);
+        let [leader, other, late] = elected(&nodes).await;
+        sim.sleep(4 * SECOND).await;
+        sim.inject(Fault::Isolate(late.host()));
+        // Each write is in a comparison of its own, and only the first one goes wrong at the late node.
+        for _ in 0..3 {
+            leader.call(async |Node(service)| service.write(1).await).await.unwrap().unwrap();
+            sim.sleep(2 * SECOND).await;
+        }
+        options.set(Some(Trouble::WrongResponse));
+        sim.heal_all();
+        sim.sleep(20 * SECOND).await;
+        let read = late.call(async |Node(service)| service.reader().await.map(drop)).await;
+        assert_eq!(read, Ok(Err(Error::NotApplied(Cause::Diverged))));
+        for node in [leader, other] {
+            assert_eq!(health(&node).await.status.diverged, None);
+        }
+    });
+}
+
 async fn restart(sim: Sim, node: &SimNode<Node>) {
     sim.inject(Fault::Kill(node.host()));
     sim.heal_all();

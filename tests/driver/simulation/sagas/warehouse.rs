@@ -50,7 +50,7 @@ impl Warehouse {
     }
 
     pub fn payments_in(&self, period: Range<Duration>) -> usize {
-        self.paid_at.lock().unwrap().values().filter(|at| period.contains(at)).count()
+        self.paid_at.lock().unwrap().values().filter(|at| period.contains(*at)).count()
     }
 
     pub async fn call(self) -> Result<(), Failure> {

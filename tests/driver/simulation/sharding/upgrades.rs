@@ -95,6 +95,19 @@ fn values_that_move_into_a_newer_version_are_converted() {
     });
 }
 
+/// A later release with a higher `MIN_VERSION` could not replay the import.
+#[test]
+fn a_snapshot_replaces_the_import_of_an_older_version() {
+    scenario(|_| {
+        let bank = Bank::new(3, Terms::default(), |_| {});
+        sleep(Duration::from_secs(5));
+        let before = bank.status(3, bank.destination).applied;
+        bank.begin_move((70, 30));
+        bank.assert_arrives_as(10_000);
+        eventually("the import has left the log", || bank.status(3, bank.destination).snapshot > before);
+    });
+}
+
 #[test]
 fn values_are_converted_under_a_leader_of_level_1() {
     scenario(|_| {

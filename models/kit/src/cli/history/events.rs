@@ -1,7 +1,8 @@
 //! Reads the events of one history from files, in quorate's format or in Jepsen's.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::fs;
+use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -12,6 +13,8 @@ use super::jepsen::Invocation;
 use super::records::{self, Record, name};
 use super::{HistoryArgs, Model};
 
+/// We hold a whole file in memory. This leaves over 250 bytes for each of the most calls that a history may have.
+const FILE_GIB_MAX: u64 = 4;
 /// The maximum number of unknown fields that the warning about ignored fields lists.
 const IGNORED_MAX: usize = 20;
 /// Clients that have names instead of numbers get ids from this value upwards, so that they are unlikely to
@@ -27,6 +30,13 @@ pub(super) struct Warnings {
     pub(super) unordered: bool,
 }
 
+fn read_file(file: &Path) -> Result<Vec<u8>, String> {
+    if fs::metadata(file).is_ok_and(|metadata| metadata.len() > FILE_GIB_MAX << 30) {
+        return Err(format!("the file is larger than {FILE_GIB_MAX} GiB: record a shorter history"));
+    }
+    fs::read(file).map_err(|error| error.to_string())
+}
+
 /// Reads `files` as one history.
 pub(super) fn read<O: DeserializeOwned, R: DeserializeOwned>(
     files: &[PathBuf],
@@ -37,10 +47,7 @@ pub(super) fn read<O: DeserializeOwned, R: DeserializeOwned>(
     let (mut builder, mut calls) = (Builder::default(), 0);
     for file in files {
         let failed = |why: String| format!("{}: {why}", file.display());
-        let text = std::fs::read(file)
-            .map_err(|error| error.to_string())
-            .and_then(records::decode)
-            .map_err(failed)?;
+        let text = read_file(file).and_then(records::decode).map_err(failed)?;
         let mut is_history = false;
         let mut visit = |line, mut record: Record| {
             is_history |= record.contains_key("quorate_history");
