@@ -21,7 +21,7 @@ use crate::wire::Encoding;
 /// #[derive(Debug, serde::Serialize, serde::Deserialize)]
 /// enum Command { Clear, Add(u64) }
 ///
-/// quorate::testing::assert_pinned(&Command::Add(101), "PINNED");
+/// quorate::testing::assert_pinned(&Command::Add(101), "cc447407b2b121cf200165");
 /// ```
 ///
 /// # Panics

@@ -123,7 +123,7 @@ fn a_stored_payload_opens_with_a_newer_type() {
 }
 
 /// The bytes of `First::Raise(101)`.
-const PINNED: &str = "PIN";
+const PINNED: &str = "cc2f813b47e91fd4d20065";
 
 #[test]
 fn pinned_bytes_accept_the_same_type() {

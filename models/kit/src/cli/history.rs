@@ -37,7 +37,7 @@ effect; one that ends with :info may take effect later. A read of nil found no v
 #[derive(Debug, clap::Args)]
 #[command(after_help = FORMATS)]
 pub(super) struct HistoryArgs {
-    /// The history files. Each is checked by itself, unless --merge is given.
+    /// The history files, of at most 4 GiB. Each is checked by itself, unless --merge is given.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
     /// The files are parts of one history, for example one for each client. Their times must come from one clock.
