@@ -73,7 +73,11 @@ pub mod wire {
         crate::wire::decode_in_any_order(bytes)
     }
 
-    pub use crate::wire::checked::len_without_checksum;
+    #[inline]
+    #[must_use]
+    pub fn len_without_checksum(encoded: &[u8]) -> usize {
+        crate::wire::checked::len_without_checksum(encoded)
+    }
 
     /// Encodes a saga's value with `Encoding::Adaptive`. CBOR is used if it is at most `slack_bytes` longer
     /// than postcard.

@@ -266,79 +266,14 @@ const LOST: &str = "do not create a new one for this node. Replace the node by o
 
 impl fmt::Display for StoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.describe(f, LOST)
-    }
-}
-
-impl StoreError {
-    /// Whether the node may have lost records that it acknowledged.
-    #[cfg(feature = "leaderless")]
-    pub(super) const fn is_lost(&self) -> bool {
-        use StoreError::{Damaged, Emptied, Incomplete, LostBatch, Missing};
-        matches!(
-            self,
-            Missing { .. } | Emptied { .. } | Incomplete { .. } | LostBatch { .. } | Damaged { .. }
-        )
-    }
-
-    /// Whether this error of a read indicates corruption. `Decode` does not: the checksum was valid, so the
-    /// bytes are intact and the program is reading them with the wrong types.
-    pub(super) const fn is_damage(&self) -> bool {
-        matches!(self, Self::Damaged { .. } | Self::Incomplete { .. } | Self::Io { .. })
-    }
-
-    /// Whether a file could not be opened because the process or the system has run out of file descriptors.
-    pub(super) fn lacks_descriptor(&self) -> bool {
-        let Self::Io { cause, .. } = self else { return false };
-        cause.downcast_ref().is_some_and(wal_store::is_out_of_descriptors)
-    }
-
-    /// Whether we timed out waiting for another program to release a file. This only happens on Windows.
-    #[cfg(feature = "sharding")]
-    pub(super) fn is_still_in_use(&self) -> bool {
-        let Self::Io { cause, .. } = self else { return false };
-        cause.downcast_ref().is_some_and(super::runtime::sharing::is_still_in_use)
-    }
-
-    /// Describes the corruption as `Display` does, but without the advice on what to do about it.
-    pub(super) fn finding(&self) -> String {
         match self {
-            Self::Damaged { path, found } => format!("{} is damaged ({found})", path.display()),
-            Self::Incomplete { path } => format!("{} is missing or too short", path.display()),
-            other => other.to_string(),
-        }
-    }
-
-    /// Writes the error message. If the error means that the store has lost data, the message ends with
-    /// `remedy`.
-    pub(super) fn describe(&self, f: &mut fmt::Formatter<'_>, remedy: &str) -> fmt::Result {
-        match self {
+            Self::Missing { .. }
+            | Self::Emptied { .. }
+            | Self::Incomplete { .. }
+            | Self::LostBatch { .. }
+            | Self::Damaged { .. } => self.describe(f, LOST),
             Self::Exists { path } => {
                 write!(f, "{} exists: a store is created once, and in an empty directory", path.display())
-            }
-            Self::Missing { path } => write!(
-                f,
-                "{} does not exist. In a new cluster, create the store first. If there was a store, mount its \
-                 volume. If it is lost: {remedy}",
-                path.display()
-            ),
-            Self::Emptied { path } => {
-                write!(f, "{} is empty, what it held is lost: {remedy}", path.display())
-            }
-            Self::Incomplete { path } => write!(
-                f,
-                "{} is missing or too short: was the directory copied in part? Start the node on the original \
-                 directory. If that is gone, {remedy}",
-                path.display()
-            ),
-            Self::LostBatch { path, found, acknowledged } => write!(
-                f,
-                "{} ends with batch {found}, but batch {acknowledged} was acknowledged. The file is damaged or an \
-                 older copy: {remedy}",
-                path.display()
-            ),
-            Self::Damaged { path, found } => {
-                write!(f, "{} is damaged ({found}): {remedy}", path.display())
             }
             Self::Locked { path } => {
                 write!(f, "{} is open in another process, or still in use in this one", path.display())
@@ -402,6 +337,78 @@ impl StoreError {
                  directory? If you have renamed the application, delete {}",
                 path.display()
             ),
+        }
+    }
+}
+
+impl StoreError {
+    /// Whether the node may have lost records that it acknowledged.
+    #[cfg(feature = "leaderless")]
+    pub(super) const fn is_lost(&self) -> bool {
+        use StoreError::{Damaged, Emptied, Incomplete, LostBatch, Missing};
+        matches!(
+            self,
+            Missing { .. } | Emptied { .. } | Incomplete { .. } | LostBatch { .. } | Damaged { .. }
+        )
+    }
+
+    /// Whether this error of a read indicates corruption. `Decode` does not: the checksum was valid, so the
+    /// bytes are intact and the program is reading them with the wrong types.
+    pub(super) const fn is_damage(&self) -> bool {
+        matches!(self, Self::Damaged { .. } | Self::Incomplete { .. } | Self::Io { .. })
+    }
+
+    /// Whether a file could not be opened because the process or the system has run out of file descriptors.
+    pub(super) fn lacks_descriptor(&self) -> bool {
+        let Self::Io { cause, .. } = self else { return false };
+        cause.downcast_ref().is_some_and(wal_store::is_out_of_descriptors)
+    }
+
+    /// Whether we timed out waiting for another program to release a file. This only happens on Windows.
+    #[cfg(feature = "sharding")]
+    pub(super) fn is_still_in_use(&self) -> bool {
+        let Self::Io { cause, .. } = self else { return false };
+        cause.downcast_ref().is_some_and(super::runtime::sharing::is_still_in_use)
+    }
+
+    /// Describes the corruption as `Display` does, but without the advice on what to do about it.
+    pub(super) fn finding(&self) -> String {
+        match self {
+            Self::Damaged { path, found } => format!("{} is damaged ({found})", path.display()),
+            Self::Incomplete { path } => format!("{} is missing or too short", path.display()),
+            other => other.to_string(),
+        }
+    }
+
+    /// Writes the error message. If the error means that the store has lost data, the message ends with
+    /// `remedy`.
+    pub(super) fn describe(&self, f: &mut fmt::Formatter<'_>, remedy: &str) -> fmt::Result {
+        match self {
+            Self::Missing { path } => write!(
+                f,
+                "{} does not exist. In a new cluster, create the store first. If there was a store, mount its \
+                 volume. If it is lost: {remedy}",
+                path.display()
+            ),
+            Self::Emptied { path } => {
+                write!(f, "{} is empty, what it held is lost: {remedy}", path.display())
+            }
+            Self::Incomplete { path } => write!(
+                f,
+                "{} is missing or too short: was the directory copied in part? Start the node on the original \
+                 directory. If that is gone, {remedy}",
+                path.display()
+            ),
+            Self::LostBatch { path, found, acknowledged } => write!(
+                f,
+                "{} ends with batch {found}, but batch {acknowledged} was acknowledged. The file is damaged or an \
+                 older copy: {remedy}",
+                path.display()
+            ),
+            Self::Damaged { path, found } => {
+                write!(f, "{} is damaged ({found}): {remedy}", path.display())
+            }
+            _ => fmt::Display::fmt(self, f),
         }
     }
 }

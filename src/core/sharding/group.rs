@@ -225,7 +225,7 @@ impl<S: Keyed> StateMachine for Group<S> {
     }
 
     fn take_sequel(&mut self) -> Option<Sequel> {
-        self.member.sequel.take()
+        self.member.findings.sequel.take()
     }
 }
 

@@ -4,6 +4,7 @@
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use core::hash::{Hash, Hasher};
 
 use serde::{Deserialize, Serialize};
 
@@ -57,10 +58,28 @@ pub(super) struct Member {
     pub(super) parked: Tree<Key, Bytes>,
     pub(super) owned: Ranges,
     pub(super) sessions: Sessions,
-    /// Why we have rejected a chunk of the current move, if this release may be the cause. Like `sequel`, it
-    /// belongs to this replica alone, and is in no snapshot.
+    pub(super) findings: Findings,
+}
+
+/// What this replica's release has found in the values of a move. Replicas of other releases may find something
+/// else, so it is no part of the replicated state: snapshots and comparisons omit it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Findings {
+    /// Why we have rejected a chunk of the current move, if this release may be the cause.
     rejection: Option<Halt>,
     pub(super) sequel: Option<Sequel>,
+}
+
+impl PartialEq for Findings {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Findings {}
+
+impl Hash for Findings {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
 /// The small fields of a `Member`, which a snapshot stores together as its first part.
@@ -239,7 +258,7 @@ impl Member {
             (Role::Destination(Destination { range, cursor: None, .. }), Action::Serve) => {
                 let range = range.clone();
                 if !self.unpark(values) {
-                    self.sequel = Some(Sequel::Halt(Halt::UnreadableShard));
+                    self.findings.sequel = Some(Sequel::Halt(Halt::UnreadableShard));
                     return Reply::Blocked(Obstacle::Unreadable);
                 }
                 self.owned.add(range);
@@ -250,7 +269,7 @@ impl Member {
             // shard. We cannot halt at the chunk itself, because one that no release can read must only block
             // its move.
             (Role::Destination(_), Action::Serve) => {
-                self.sequel = self.rejection.map(Sequel::Halt);
+                self.findings.sequel = self.findings.rejection.map(Sequel::Halt);
                 Reply::Blocked(Obstacle::Conflict)
             }
             (Role::Destination(Destination { range, .. }), Action::Undo)
@@ -312,7 +331,7 @@ impl Member {
             _ => return Reply::Blocked(Obstacle::Conflict),
         };
         self.head.last_move = id;
-        self.rejection = None;
+        self.findings.rejection = None;
         reply
     }
 
@@ -332,7 +351,7 @@ impl Member {
     }
 
     const fn reject(&mut self, cause: Halt) -> Reply {
-        self.rejection = Some(cause);
+        self.findings.rejection = Some(cause);
         Reply::Blocked(Obstacle::Unreadable)
     }
 
@@ -358,7 +377,7 @@ impl Member {
                 return Reply::Blocked(Obstacle::Unreadable);
             }
             body.values = converted;
-            self.sequel = Some(Sequel::Retire);
+            self.findings.sequel = Some(Sequel::Retire);
         }
         let is_parked = |key: &&Key| self.parked.get(key).is_some();
         let replaced: Vec<_> = body.values.iter().map(|(key, _)| key).filter(is_parked).cloned().collect();

@@ -37,8 +37,7 @@ pub(super) fn decode<T: Serialize + DeserializeOwned>(stored: &[u8]) -> Result<T
 
 /// The length of `encoded` without its checksum, if it has one. Size limits count this length, so that a
 /// value that fits as plain postcard also fits with a checksum.
-#[must_use]
-pub fn len_without_checksum(encoded: &[u8]) -> usize {
+pub(crate) fn len_without_checksum(encoded: &[u8]) -> usize {
     postcard_in(encoded).map_or(encoded.len(), |body| body.len().saturating_add(1))
 }
 

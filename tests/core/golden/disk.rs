@@ -91,6 +91,7 @@ impl Leader {
     fn new(me: NodeId) -> Self {
         let mut config = Config::new(raft::Config::new(ClusterId(1), NODES));
         config.max_level = 0;
+        config.max_version = 0;
         config.compact_after_bytes = 80;
         config.raft.pre_vote = false;
         config.raft.trailing_entries = 0;

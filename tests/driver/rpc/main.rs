@@ -140,8 +140,8 @@ fn each_failure_says_whether_the_call_may_have_run() {
         }
         assert_eq!(error!(HANG, ()), MayHaveRun(Cause::Panicked));
         assert_eq!(error!(BLOCKING, ()), MayHaveRun(Cause::Panicked));
-        assert_eq!(error!(GROW, vec![0; 100]), NotRun(Cause::TooLarge { bytes: 107, limit: 100 }));
-        assert_eq!(error!(GROW, vec![0; 60]), MayHaveRun(Cause::TooLarge { bytes: 122, limit: 100 }));
+        assert_eq!(error!(GROW, vec![0; 100]), NotRun(Cause::TooLarge { bytes: 115, limit: 100 }));
+        assert_eq!(error!(GROW, vec![0; 60]), MayHaveRun(Cause::TooLarge { bytes: 130, limit: 100 }));
         assert_eq!(error!(JSON, ()), MayHaveRun(Cause::Unencodable));
         assert_eq!(
             error!(Method::<_, ()>::new("double"), serde_json::json!([1])),
@@ -199,10 +199,9 @@ fn the_format_of_a_request_is_pinned() {
         driver::start::<RpcNode<Arc<[u8]>>, _>(client.options, config, 0, MemoryStore::new()).unwrap();
     let (id, request) = (RequestId(1), Arc::from(*b"double\xff\x01\x15"));
     client.request(Request::Call { id, to: SERVER, deadline: Time(u64::MAX), request }).unwrap();
-    assert_eq!(
-        notices.recv_timeout(PATIENCE),
-        Ok(Some(Notice::Ended { id, result: Ok(Arc::from([1, 42])) }))
-    );
+    // The request is plain postcard, as 0.1.4 sends it. The response has a tag, a checksum and then the value.
+    let result = Ok(Arc::from(*b"\xcc\x65\xa3\x6e\x85\xa8\x74\x18\x5f\x2a"));
+    assert_eq!(notices.recv_timeout(PATIENCE), Ok(Some(Notice::Ended { id, result })));
 }
 
 #[test]

@@ -30,9 +30,14 @@ impl Daemon for Node {
 
 /// Three new nodes.
 pub fn cluster(sim: Sim, options: &Options) -> SimNodes<Node> {
+    tuned_cluster(sim, options, |_| {})
+}
+
+pub fn tuned_cluster(sim: Sim, options: &Options, tune: fn(&mut Setup)) -> SimNodes<Node> {
     let options = options.clone();
     sim.nodes(3, move |boot| {
-        let setup = setup(boot, boot.cluster());
+        let mut setup = setup(boot, boot.cluster());
+        tune(&mut setup);
         if boot.is_first() {
             setup.create(boot.directory())?;
         }

@@ -9,7 +9,7 @@ use quorate::id::{ClusterId, NodeId};
 use quorate::replicated::{Cause, Error};
 use quorate::testing::simulation::{DatabaseFiles, Fault, Sim, SimNode, SimNodes};
 
-use super::fixture::{HOME, Node, SECOND, cluster, enrol};
+use super::fixture::{HOME, Node, SECOND, cluster, enrol, tuned_cluster};
 use super::table::{Options, Table, Trouble};
 
 /// The log of the [`cluster`] is shorter than this many writes.
@@ -110,7 +110,8 @@ fn without_a_digest_a_wrong_response_is_found_while_catching_up() {
     scripted(async |sim, options| {
         options.set(Some(Trouble::NoDigest));
         sim.tolerate_node_errors();
-        let nodes = cluster(sim, &options);
+        // With a long log, the late node gets entries instead of a copy.
+        let nodes = tuned_cluster(sim, &options, |setup| setup.config.compact_after_bytes = 1 << 20);
         let [leader, other, late] = elected(&nodes).await;
         sim.sleep(4 * SECOND).await;
         sim.inject(Fault::Isolate(late.host()));

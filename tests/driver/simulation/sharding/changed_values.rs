@@ -2,6 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+use quorate::driver::service::Condition;
+use quorate::driver::sharding::Node;
 use quorate::id::NodeId;
 use quorate::raft::Index;
 use quorate::replicated::StateMachine;
@@ -114,8 +116,8 @@ fn a_replica_that_cannot_read_a_moved_shard_halts_and_loses_nothing() {
         IS_CHANGED.store(true, Relaxed);
         fixture.start(host);
         eventually("the group halts", || {
-            let health = fixture.node(host).with(|node| node.health());
-            health.iter().any(|(group, it)| *group == to && it.to_string().contains("`Keyed::Value`"))
+            let health = fixture.node(host).with(Node::health);
+            health.iter().any(|(group, it)| *group == to && it.condition == Condition::Stopped)
         });
 
         fixture.kill(host);

@@ -101,7 +101,7 @@ fn a_snapshot_replaces_the_import_of_an_older_version() {
     scenario(|_| {
         let bank = Bank::new(3, Terms::default(), |_| {});
         sleep(Duration::from_secs(5));
-        let before = bank.status(3, bank.destination).applied;
+        let before = bank.status(3, bank.destination).applied.index;
         bank.begin_move((70, 30));
         bank.assert_arrives_as(10_000);
         eventually("the import has left the log", || bank.status(3, bank.destination).snapshot > before);
