@@ -178,12 +178,6 @@ impl Spec for Chain {
         ]
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { reductions: self, ..Extensions::default() }
-    }
-}
-
-impl ReductionClaims<Self> for Chain {
     fn faults_are_invisible(&self) -> bool {
         true
     }

@@ -20,7 +20,7 @@ use quorate_check::cli::{self, Registry};
 use quorate_check::liveness::LeadsTo;
 use quorate_check::node::ImageOf;
 use quorate_check::simulate::{Rng, Simulated};
-use quorate_check::spec::{Environment, Extensions, Property, Rendering, Spec};
+use quorate_check::spec::{Property, Spec};
 use quorate_check::world::{Action, ActionOf, Limits, World};
 use serde::{Deserialize, Serialize};
 
@@ -112,12 +112,6 @@ impl Spec for Ring {
         vec![LeadsTo { name: COMES_ROUND, from, to: came_round, allowed_forever: tail }]
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, rendering: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for Ring {
     fn exceeded_bound(&self, station: &Station) -> Option<&'static str> {
         (station.passed > self.rounds).then_some("rounds")
     }
@@ -125,9 +119,7 @@ impl Environment<Self> for Ring {
     fn bounds(&self) -> Bounds {
         Bounds::from([("rounds", Some(self.rounds))])
     }
-}
 
-impl Rendering<Self> for Ring {
     fn summary(&self, station: &Station) -> String {
         station.works.map_or("idle".to_owned(), |round| format!("works, round {round}"))
     }

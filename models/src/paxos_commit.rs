@@ -13,7 +13,7 @@
 //! - Fewer states: states that differ only in the names of acceptors and of resource managers count as one,
 //!   which merges up to twelve (symmetry reduction). Messages that can have no effect are removed. A node's
 //!   step and its flush to disk are one action
-//!   ([`ReductionClaims::flushes_atomically`](quorate_check::spec::ReductionClaims::flushes_atomically)).
+//!   ([`Spec::flushes_atomically`](quorate_check::spec::Spec::flushes_atomically)).
 //!
 //! The network is modelled as in the specification: a set of messages that only grows, so that any message
 //! can be lost, delayed or duplicated.

@@ -6,7 +6,7 @@ use quorate::machine::{Context, Input, InputOf, Machine, Never};
 use quorate::time::Time;
 use quorate_check::check::{Progress, Report, RunOptions};
 use quorate_check::explore::run;
-use quorate_check::spec::{Environment, Extensions, Property, RequestOf, Spec};
+use quorate_check::spec::{Property, RequestOf, Spec};
 use quorate_check::world::{CHOICES_DECLARED, Limits, Rules, World};
 
 const ROLLS: LogId = LogId(0);
@@ -85,12 +85,6 @@ impl Spec for DiceSpec {
         ]
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for DiceSpec {
     fn makes_choices(&self) -> bool {
         self.announced
     }

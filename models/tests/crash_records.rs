@@ -1,4 +1,4 @@
-//! `Environment::record_at_crash` gives each run of a node a value of its own.
+//! `Spec::record_at_crash` gives each run of a node a value of its own.
 #![allow(clippy::unwrap_used, reason = "a test may fail loudly")]
 
 use quorate_check::prelude::*;
@@ -64,12 +64,6 @@ impl Spec for Formatting {
         Vec::new()
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for Formatting {
     fn record_at_crash(&self, _: NodeId, disk: &ImageOf<Self>) -> Option<Record<u8, ()>> {
         Some(Record::Put { cell: CRASHES, value: disk.get(CRASHES).map_or(1, |crashes| crashes + 1) })
     }

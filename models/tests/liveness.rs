@@ -9,7 +9,7 @@ use quorate::machine::{Context, Input, InputOf, Machine, Never};
 use quorate::time::Delay;
 use quorate_check::check::{Kind, Progress, Report, RunOptions};
 use quorate_check::liveness::{Fairness, LassoError, LeadsTo, run};
-use quorate_check::spec::{Extensions, Liveness, Property, ReductionClaims, Spec};
+use quorate_check::spec::{Property, Spec};
 use quorate_check::trace::{Cycle, RecordedTraceOf, Replayer, Trace, TraceErrorKind, read};
 use quorate_check::world::{Action, ActionOf, Limits, Rules, World};
 use serde::{Deserialize, Serialize};
@@ -100,19 +100,11 @@ impl Spec for Call {
         Vec::new()
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { reductions: self, liveness: self, ..Extensions::default() }
-    }
-}
-
-impl ReductionClaims<Self> for Call {
     fn is_symmetric(&self) -> bool {
         false
     }
-}
 
-impl Liveness<Self> for Call {
-    fn leads_to(&self) -> Vec<LeadsTo<Self>> {
+    fn liveness_properties(&self) -> Vec<LeadsTo<Self>> {
         let asks = |world: &World<Self>| world.machines().any(|node| node.asks && !node.answered);
         let never = |_: &World<Self>| false;
         let from = if self.vacuous { never } else { asks };

@@ -108,13 +108,7 @@ impl Spec for TwoPhase {
         ]
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { reductions: self, ..Extensions::default() }
-    }
-}
-
-/// With this claim and without limits, the network is the paper's: a set of messages that only grows.
-impl ReductionClaims<Self> for TwoPhase {
+    /// With this claim and without limits, the network is the paper's: a set of messages that only grows.
     fn faults_are_invisible(&self) -> bool {
         true
     }

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use quorate_check::check::{Level, Progress, RunOptions};
 use quorate_check::simulate::{Campaign, Options, campaign};
-use quorate_check::spec::Liveness;
 use quorate_check::trace::Trace;
 use quorate_check::world::{Limits, Rules};
 use quorate_models::raft::{RaftSpec, protocol};
@@ -110,7 +109,7 @@ fn a_spec_declares_only_the_claims_that_its_options_support() {
         (RaftSpec { cut_links: vec![(0, 1)], ..pair() }, 0),
     ];
     for (spec, claims) in specs {
-        assert_eq!(spec.leads_to().len(), claims, "{spec:?}");
+        assert_eq!(spec.liveness_properties().len(), claims, "{spec:?}");
         if claims > 0 {
             quorate_check::assert_all_hold(spec, Limits { requests: Some(0), ..Limits::faults(2, 0, 0) });
         }

@@ -148,9 +148,7 @@ fn check_messages_without_effect<S: Spec>(spec: &S, limits: Limits) {
     let whole = reach(&unreduced, |world| {
         let has_no_effect = |world: &World<S>, envelope: &_| {
             let quorate_check::network::Envelope { from, to, message } = envelope;
-            world.node(*to).is_some_and(|receiver| {
-                spec.extensions().reductions.is_without_effect(receiver, *from, message)
-            })
+            world.node(*to).is_some_and(|receiver| spec.is_without_effect(receiver, *from, message))
         };
         let without_effect: Vec<_> =
             world.network().iter().filter(|envelope| has_no_effect(world, envelope)).collect();

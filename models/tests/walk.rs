@@ -11,9 +11,7 @@ use quorate::id::{NodeId, RequestId};
 use quorate::ledger::{Output, OutputOf};
 use quorate::raft::{Notice, Request};
 use quorate_check::node::{ImageOf, PendingInput};
-use quorate_check::spec::{
-    Environment, Extensions, InitialState, Observation, Property, ReductionClaims, RequestOf, Spec,
-};
+use quorate_check::spec::{InitialState, Observation, Property, RequestOf, Spec};
 use quorate_check::walk::{walk, walk_by};
 use quorate_check::world::{Action, ActionOf, Rules, World};
 use quorate_models::raft::{RaftSpec, Swarm};
@@ -153,12 +151,6 @@ impl Spec for FalseClaimSpec {
         vec![Property::observed(NO_COMMITS)]
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, reductions: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for FalseClaimSpec {
     fn initial_states(&self) -> Vec<InitialState<Self>> {
         let origins = self.0.initial_states().into_iter();
         origins.map(|InitialState { disks, .. }| InitialState { disks, ..InitialState::default() }).collect()
@@ -167,9 +159,7 @@ impl Environment<Self> for FalseClaimSpec {
     fn exceeded_bound(&self, machine: &<RaftSpec as Spec>::Machine) -> Option<&'static str> {
         self.0.exceeded_bound(machine)
     }
-}
 
-impl ReductionClaims<Self> for FalseClaimSpec {
     fn is_symmetric(&self) -> bool {
         false
     }

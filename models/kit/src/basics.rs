@@ -98,17 +98,17 @@ pub struct Reductions {
     /// ([`symmetry`](crate::symmetry)).
     pub symmetry: bool,
     /// Messages without effect are removed from the network
-    /// ([`ReductionClaims::is_without_effect`](crate::spec::ReductionClaims::is_without_effect)).
+    /// ([`Spec::is_without_effect`](crate::spec::Spec::is_without_effect)).
     pub messages_without_effect: bool,
     /// A message is dropped only when an action would otherwise exceed the limit on messages in flight. If
     /// neither that nor duplicates are limited, delivered messages stay in flight
-    /// ([`ReductionClaims::faults_are_invisible`](crate::spec::ReductionClaims::faults_are_invisible)).
+    /// ([`Spec::faults_are_invisible`](crate::spec::Spec::faults_are_invisible)).
     pub late_losses: bool,
     /// After a step that sent nothing, the node's records become durable (or it crashes) before any other
-    /// node acts ([`ReductionClaims::flushes_atomically`](crate::spec::ReductionClaims::flushes_atomically)).
+    /// node acts ([`Spec::flushes_atomically`](crate::spec::Spec::flushes_atomically)).
     pub atomic_flushes: bool,
     /// Worlds are visited in the order of faults spent, and skipped if already visited with fewer faults
-    /// ([`ReductionClaims::faults_are_invisible`](crate::spec::ReductionClaims::faults_are_invisible)).
+    /// ([`Spec::faults_are_invisible`](crate::spec::Spec::faults_are_invisible)).
     pub layers: bool,
 }
 

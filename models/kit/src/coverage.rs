@@ -70,15 +70,15 @@ macro_rules! labels {
 /// not covered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Vocabulary {
-    /// The phases of a machine ([`CoverageClasses::phase`](crate::spec::CoverageClasses::phase)).
+    /// The phases of a machine ([`Spec::phase`](crate::spec::Spec::phase)).
     pub phases: &'static [Labels],
-    /// The kinds of inputs ([`CoverageClasses::input`](crate::spec::CoverageClasses::input)), [`START`],
+    /// The kinds of inputs ([`Spec::input`](crate::spec::Spec::input)), [`START`],
     /// [`LOADED`], [`FLUSHED`] and [`CRASHED`] among them.
     pub inputs: &'static [Labels],
     /// The transitions between phases that a machine can make in one event.
     pub transitions: &'static [(&'static str, &'static str)],
     /// The notices to applications that are worth counting, above all refusals
-    /// ([`CoverageClasses::outcome`](crate::spec::CoverageClasses::outcome)).
+    /// ([`Spec::outcome`](crate::spec::Spec::outcome)).
     pub outcomes: &'static [Labels],
     /// Phases, inputs that none of them can receive, and the reason.
     pub impossible: &'static [(Labels, Labels, &'static str)],
@@ -352,17 +352,13 @@ impl CoverageCounter {
         (before, after): (&S::Machine, &S::Machine),
         outputs: impl Iterator<Item = impl std::borrow::Borrow<OutputOf<S::Machine>>>,
     ) -> CounterIds {
-        let input = spec.extensions().coverage.input(before, event);
-        let meeting = PhaseTransition {
-            phase: spec.extensions().coverage.phase(before),
-            input,
-            to: spec.extensions().coverage.phase(after),
-        };
+        let input = spec.input(before, event);
+        let meeting = PhaseTransition { phase: spec.phase(before), input, to: spec.phase(after) };
         let mut met = CounterIds::new();
         met.push(self.counter_id(Countable::Transition(meeting)));
         for output in outputs {
             if let Output::Notify(notice) = output.borrow()
-                && let Some(outcome) = spec.extensions().coverage.outcome(notice)
+                && let Some(outcome) = spec.outcome(notice)
             {
                 met.push(self.counter_id(Countable::Outcome(outcome)));
             }

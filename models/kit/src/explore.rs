@@ -26,7 +26,7 @@
 //! - **Crash and restart are one action.** A node that is down does nothing, so a longer downtime equals a later crash.
 //! - **A timer that is set may expire at any time.** Every expiry must be safe, so states contain no due times.
 //!
-//! A protocol claims further reductions in [`ReductionClaims`](crate::spec::ReductionClaims). Their arguments are in
+//! A protocol claims further reductions in [its spec](crate::spec#reductions). Their arguments are in
 //! [`symmetry`](crate::symmetry), `world/successors.rs` and `explore/search.rs`. A bug may give an effect to a message
 //! that is claimed to have none, so some world of each such protocol should keep these messages in flight.
 //!

@@ -21,7 +21,7 @@ impl Fairness {
     /// The fairness that drivers and networks provide: records are written, inputs from the node's own driver
     /// are delivered, timers expire, and of messages that are sent again and again one arrives. Requests,
     /// crashes and losses need not happen. Nor need a timer expire that is
-    /// [set anew](crate::spec::Liveness::expires_despite_resets) again and again.
+    /// [set anew](crate::spec::Spec::expires_despite_resets) again and again.
     #[must_use]
     pub const fn default_for<M, T, R>(action: &Action<M, T, R>) -> Self {
         match action {

@@ -94,7 +94,7 @@ pub(crate) fn remedy(verdict: Verdict) -> Option<&'static str> {
             "offer a request or set a timer on which a machine acts, and raise the limits that are 0"
         }
         CLOCK_MOVES => {
-            "list steps of the clock in `Environment::ticks`, and allow some in `Limits::ticks` and `drift`. If no property depends on the \
+            "list steps of the clock in `Spec::ticks`, and allow some in `Limits::ticks` and `drift`. If no property depends on the \
              time, return `Waiver::FrozenClock` from `Spec::waivers`"
         }
         RECEIVERS_EXIST => {
@@ -114,7 +114,7 @@ pub(crate) fn remedy(verdict: Verdict) -> Option<&'static str> {
         CHOICES_DECLARED => {
             "if your machine wraps Raft, Raft has drawn an id: step it through `quorate::machine::InnerContext`, and begin with \
              `Member::registered_records` on each disk. With a `Context` of your own, return `Waiver::Admission` from `Spec::waivers`. \
-             For a choice of your own, return true from `Environment::makes_choices`, and name the trait in `Spec::extensions`"
+             For a choice of your own, return true from `Spec::makes_choices`"
         }
         CHOICES_ARE_FEW => {
             "a search tries each result of `cx.choose`. Make the range a setting, and small in this world, or call `assert_walks_hold`, \

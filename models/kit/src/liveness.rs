@@ -5,7 +5,7 @@
 //! such a run is a *lasso*: a path to a cycle, and the cycle repeated for ever. So the check builds the whole
 //! state graph of the world and considers every cycle on which the promised state never occurs. Most of these
 //! cycles are no fault of the protocol: a message is lost for ever, or a disk never writes. *Fairness*
-//! ([`Liveness::fairness`](crate::spec::Liveness::fairness)) rules them out, in the sense of Lamport (The
+//! ([`Spec::fairness`](crate::spec::Spec::fairness)) rules them out, in the sense of Lamport (The
 //! Temporal Logic of Actions, 1994, section 5):
 //!
 //! - *weak* fairness: an action that is possible all the time from some moment on happens again and again (a
@@ -14,7 +14,7 @@
 //!   is sent again and again, one copy eventually arrives, however many are lost).
 //!
 //! Setting a timer replaces its earlier setting. So a run that sets a timer again and again is fair although the timer never
-//! expires, unless the spec [assumes otherwise](crate::spec::Liveness::expires_despite_resets).
+//! expires, unless the spec [assumes otherwise](crate::spec::Spec::expires_despite_resets).
 //!
 //! A claim has the form "`from` leads to `to`" ([`LeadsTo`]): whenever `from` holds, `to` holds then or later.
 //! It may restrict what happens in the cycle (`allowed_forever`), for example to exclude crashes. Before the

@@ -7,7 +7,7 @@
 //! is still in flight, and *both* copies arrive. The set merges the two. If the sender's [`Origin`] changed
 //! in between, the merged message has the later one.
 //!
-//! With [`keeps_equal_messages`](crate::spec::Environment::keeps_equal_messages), the network is a multiset
+//! With [`keeps_equal_messages`](crate::spec::Spec::keeps_equal_messages), the network is a multiset
 //! instead, and each copy arrives by itself. All copies have the latest origin.
 
 use std::hash::{Hash, Hasher};
@@ -51,7 +51,7 @@ pub struct InFlight<M> {
 }
 
 impl<M: Hash> InFlight<M> {
-    /// An envelope whose message has this [`message_signature`](crate::spec::ReductionClaims::message_signature).
+    /// An envelope whose message has this [`message_signature`](crate::spec::Spec::message_signature).
     pub(crate) fn new(envelope: Envelope<M>, origin: Option<Origin>, signature: u64) -> Self {
         let own = fingerprint(&envelope);
         let fingerprint_with_origin = origin.map_or(own, |origin| fingerprint(&(own, origin)));
@@ -99,7 +99,7 @@ impl<M> InFlight<M> {
 }
 
 /// The messages in flight, in the order of their fingerprints. A message occurs only once, unless the spec
-/// [keeps equal messages](crate::spec::Environment::keeps_equal_messages).
+/// [keeps equal messages](crate::spec::Spec::keeps_equal_messages).
 #[derive(Debug, PartialEq, Eq)]
 pub struct Network<M> {
     messages: SmallVec<[Arc<InFlight<M>>; INLINE]>,

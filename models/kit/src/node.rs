@@ -83,7 +83,7 @@ pub struct Node<S: Spec> {
     /// The last index that the application has durably applied.
     pub applied: u64,
     /// The time that the machine reads. It begins at zero with each start, as in a driver, and moves only by
-    /// [ticks](crate::spec::Environment::ticks).
+    /// [ticks](crate::spec::Spec::ticks).
     pub now: Time,
     /// The [true time](Self::true_time) of the latest start.
     pub started_at: Time,
@@ -242,8 +242,7 @@ impl<S: Spec> Node<S> {
         script: &[u32],
         choice_ranges: &mut Vec<u32>,
     ) -> StepOutcome<TimerOf<S>> {
-        let environment = spec.extensions().environment;
-        self.keeps_send_order = !environment.loses_messages() || environment.keeps_equal_messages();
+        self.keeps_send_order = !spec.loses_messages() || spec.keeps_equal_messages();
         let outcome = StepOutcome {
             timers_set: SmallVec::new(),
             has_read_clock: Cell::new(false),
@@ -307,7 +306,7 @@ impl<S: Spec> ScriptedContext<'_, S> {
     /// Whether the ledger already holds an identical send, with nothing but other sends queued after it. If the
     /// spec keeps equal messages, only the very last send counts, because the ledger itself drops a copy of that.
     fn is_among_last_sends(&self, to: NodeId, message: &MessageOf<S>) -> bool {
-        let compared = if self.spec.extensions().environment.keeps_equal_messages() { 1 } else { usize::MAX };
+        let compared = if self.spec.keeps_equal_messages() { 1 } else { usize::MAX };
         let mut sends = self.ledger.pending().rev().take(compared).map_while(|held| match held {
             PendingEffect::Output(Output::Send { to, message }) => Some((*to, message)),
             _ => None,
@@ -338,7 +337,7 @@ impl<S: Spec> Context<S::Machine> for ScriptedContext<'_, S> {
     }
 
     fn codec(&self) -> Option<Codec<MessageOf<S>>> {
-        self.spec.extensions().environment.codec()
+        self.spec.codec()
     }
 
     fn emit(&mut self, effect: EffectOf<S::Machine>) {
@@ -461,7 +460,7 @@ impl<S: Spec> Frozen<S> {
     pub fn signature(&self, spec: &S) -> u64 {
         *self.signature.get_or_init(|| {
             fingerprint(&(
-                spec.extensions().reductions.signature(&self.machine),
+                spec.signature(&self.machine),
                 self.ledger.pending().len(),
                 self.held_sends,
                 self.inbox.len(),

@@ -8,8 +8,5 @@ pub use quorate::time::Delay;
 pub use crate::check::Bounds;
 pub use crate::cli::{self, Registry};
 pub use crate::node::ImageOf;
-pub use crate::spec::{
-    CoverageClasses, Environment, Extensions, Liveness, Observation, Property, ReductionClaims, Rendering,
-    Spec, Waiver,
-};
+pub use crate::spec::{Observation, Property, Spec, Waiver};
 pub use crate::world::{Limits, World};

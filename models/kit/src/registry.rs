@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use crate::check::Protocol;
 use crate::explore::WorldCheck;
-use crate::spec::{Spec, all_leads_to};
+use crate::spec::Spec;
 use crate::world;
 
 /// The names of the safety world and the liveness world that [`Registry::of_world`] creates.
@@ -40,7 +40,7 @@ impl Registry {
     #[must_use]
     pub fn of_world<S: Spec>(protocol: &'static str, spec: S, limits: world::Limits) -> Self {
         let test_path = expression_of_world(protocol, std::any::type_name::<S>(), &limits);
-        let has_liveness = !all_leads_to(&spec).is_empty();
+        let has_liveness = !spec.liveness_properties().is_empty();
         let setup = move |_| (spec.clone(), limits);
         let [safety, liveness] = WORLDS_OF_ONE_SPEC;
         let world = WorldCheck::new(protocol, safety, "everything within the limits", setup.clone());

@@ -1,22 +1,26 @@
-//! The specification of a protocol for model checking: one trait that every protocol implements, and optional
-//! ones.
+//! The specification of a protocol for model checking.
 //!
-//! | trait | content |
+//! A [`Spec`] has four required methods: its nodes, their recovery, their durable state, and its properties. All
+//! other methods have a default, and take effect when you implement them:
+//!
+//! | to describe | begin at |
 //! |---|---|
-//! | [`Spec`] | nodes, crash recovery, requests, safety and liveness properties: always |
-//! | [`Environment`] | initial states, bounds of the state space, faults, clocks |
-//! | [`ReductionClaims`] | state-space reduction: symmetry, partial-order reduction |
-//! | [`Rendering`] | what traces and drawings show |
-//! | [`CoverageClasses`] | the phases, inputs and outcomes that coverage counts |
-//! | [`Liveness`] | the fairness that liveness properties assume |
+//! | the application | [`requests`](Spec::requests), [`response`](Spec::response) |
+//! | what must happen eventually | [`liveness_properties`](Spec::liveness_properties), [`fairness`](Spec::fairness) |
+//! | initial states and bounds | [`initial_states`](Spec::initial_states), [`exceeded_bound`](Spec::exceeded_bound) |
+//! | the network, clocks and wrong disks | [`loses_messages`](Spec::loses_messages), [`ticks`](Spec::ticks), [`wrong_start`](Spec::wrong_start) |
+//! | [reductions](#reductions) | [`is_symmetric`](Spec::is_symmetric), [`faults_are_invisible`](Spec::faults_are_invisible) |
+//! | what traces and drawings show | [`summary`](Spec::summary), [`show`](Spec::show) |
+//! | what coverage counts | [`vocabulary`](Spec::vocabulary) |
 //!
-//! A spec names the optional traits that it implements in [`Spec::extensions`].
+//! # Reductions
+//! A reduction is a claim about the protocol that lets a search explore fewer states. By default nothing is
+//! claimed. A search verifies the claim of symmetry, but trusts the others, so a wrong one hides bugs. The command
+//! `reductions` compares checks with and without each reduction.
 
-mod coverage;
-mod environment;
-mod extensions;
-mod liveness;
-mod reductions;
+mod initial_state;
+mod observation;
+mod property;
 mod rendering;
 mod waiver;
 
@@ -25,24 +29,20 @@ use std::hash::Hash;
 
 use quorate::durable::RecoverError;
 use quorate::id::{NodeId, Permute};
-use quorate::ledger::OutputOf;
-use quorate::machine::{Machine, RecordOf};
-use quorate::time::Delay;
+use quorate::machine::{Codec, Machine, RecordOf};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::basics::Kind;
-use crate::coverage::{CRASHED, FLUSHED, LOADED, START};
-use crate::fairness::LeadsTo;
-use crate::node::{Frozen, ImageOf};
-use crate::world::{Mistake, World};
+use crate::basics::Bounds;
+use crate::coverage::Vocabulary;
+use crate::fairness::{Fairness, LeadsTo};
+use crate::node::{Frozen, ImageOf, Node};
+use crate::world::{ActionOf, FoundState, Mistake, World};
 
-pub use coverage::CoverageClasses;
-pub use environment::{Environment, InitialState};
-pub use extensions::Extensions;
-pub use liveness::Liveness;
-pub use reductions::ReductionClaims;
-pub use rendering::{PhaseLabel, Rendering, Shown};
+pub use initial_state::InitialState;
+pub use observation::{Event, Observation};
+pub use property::{Claim, Premise, Property, ensure};
+pub use rendering::{PhaseLabel, Shown};
 pub use waiver::Waiver;
 
 /// The trait bounds that every part of a state must meet: messages, records, machines and histories.
@@ -152,7 +152,7 @@ pub trait Spec: Clone + Send + Sync + 'static {
     /// What must happen eventually, on every fair run; nothing by default. [`assert_all_hold`](crate::assert_all_hold)
     /// and liveness worlds check these claims, and every other check names them as not judged.
     ///
-    /// To change what counts as a fair run, implement [`Liveness`].
+    /// To change what counts as a fair run, implement [`fairness`](Self::fairness).
     fn liveness_properties(&self) -> Vec<LeadsTo<Self>> {
         Vec::new()
     }
@@ -163,151 +163,311 @@ pub trait Spec: Clone + Send + Sync + 'static {
         &[]
     }
 
-    /// The optional traits that this spec implements; none by default. For example, with its own bounds:
-    /// `Extensions { environment: self, ..Extensions::default() }`. A trait that is not named here has no
-    /// effect.
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions::default()
+    // Fairness
+
+    /// The fairness of an action: how often it must happen where it is possible.
+    fn fairness(&self, action: &ActionOf<Self>) -> Fairness {
+        Fairness::default_for(action)
     }
-}
 
-/// The liveness claims of `spec`, from both places in which it can declare them.
-pub(crate) fn all_leads_to<S: Spec>(spec: &S) -> Vec<LeadsTo<S>> {
-    let mut claims = spec.liveness_properties();
-    claims.append(&mut spec.extensions().liveness.leads_to());
-    claims
-}
-
-/// An event at one node.
-pub enum Event<'a, S: Spec> {
-    /// The machine received `Start`.
-    Started,
-    /// The machine received a message, possibly from its own node. A message that it does not
-    /// [admit](Machine::admit_message) causes no event.
-    Received {
-        /// The sender.
-        from: NodeId,
-        /// The message.
-        message: &'a MessageOf<S>,
-    },
-    /// A timer expired.
-    Expired(TimerOf<S>),
-    /// The application made a request.
-    Requested(&'a RequestOf<S>),
-    /// The machine received the entries that it had asked to read back.
-    Loaded,
-    /// A record became durable.
-    Flushed,
-    /// The node crashed, after `outputs` had left it and `durable` had been persisted.
-    Crashed,
-    /// The node recovered from its disk. `Started` follows.
-    Recovered,
-    /// After a crash, an operator started the node by mistake with a wrong disk. `Recovered` follows: from that
-    /// disk or, if recovery refused it, from the node's own.
-    WrongStart {
-        /// The mistake.
-        mistake: Mistake,
-        /// Whether recovery refused the wrong disk.
-        refused: bool,
-    },
-}
-
-impl<S: Spec> Event<'_, S> {
-    /// The kind of this event, as named in [`coverage`](crate::coverage).
-    #[must_use]
-    pub const fn name(&self) -> &'static str {
-        match self {
-            Self::Started => START,
-            Self::Received { .. } => "a message",
-            Self::Expired(_) => "a timer",
-            Self::Requested(_) => "a request",
-            Self::Loaded => LOADED,
-            Self::Flushed => FLUSHED,
-            Self::Crashed | Self::Recovered | Self::WrongStart { .. } => CRASHED,
-        }
-    }
-}
-
-/// An event and the changes that it caused.
-pub struct Observation<'a, S: Spec> {
-    /// The node of the event.
-    pub node: NodeId,
-    /// The event.
-    pub event: Event<'a, S>,
-    /// The machine before.
-    pub before: &'a S::Machine,
-    /// The machine after.
-    pub after: &'a S::Machine,
-    /// The index up to which the application had applied everything before.
-    pub applied_before: u64,
-    /// The messages and notices that left the node in this event.
-    pub outputs: &'a [OutputOf<S::Machine>],
-    /// The records that became durable in this event.
-    pub durable: &'a [RecordOf<S::Machine>],
-    /// The timers that the machine set, with the range of each delay.
-    pub timers_set: &'a [(TimerOf<S>, Delay)],
-    /// The whole node after the event. Comparisons between nodes belong into properties of worlds, not of
-    /// events.
-    pub node_after: &'a Frozen<S>,
-}
-
-/// How a property is checked.
-pub enum Claim<S: Spec> {
-    /// A predicate over a world.
-    State(fn(&World<S>) -> bool),
-    /// [`Spec::observe`] or [`Spec::check_transition`] reports the property's name when it is violated.
-    Observed,
-}
-
-/// A named property.
-pub struct Property<S: Spec> {
-    /// Its name.
-    pub name: &'static str,
-    /// `Always` or `Sometimes`.
-    pub kind: Kind,
-    /// How it is checked.
-    pub claim: Claim<S>,
-    /// For an `Always` property, the events that it is about, if named.
-    pub premise: Option<Premise<S>>,
-}
-
-/// Whether an event is one that a property is about. The history is the one before the event.
-pub type Premise<S> = fn(&Observation<'_, S>, &<S as Spec>::History) -> bool;
-
-impl<S: Spec> Property<S> {
-    /// A property that must hold in every world.
+    /// Whether `timer` of node `id` is assumed to expire eventually even if steps keep resetting it. By
+    /// default it is not, because each reset postpones the deadline. For example, if every heartbeat resets a
+    /// retransmission timer, nothing is ever retransmitted.
     ///
-    /// A predicate of `always` that panics counts as violated, and so does an observer. The failure then shows the message of the
-    /// panic, and the trace.
-    #[must_use]
-    pub const fn always(name: &'static str, holds: fn(&World<S>) -> bool) -> Self {
-        Self { name, kind: Kind::Always, claim: Claim::State(holds), premise: None }
+    /// `true` is an assumption that no world checks. It is right if each setting aims at the same deadline, or if the steps that set
+    /// the timer are further apart than its delay.
+    fn expires_despite_resets(&self, id: NodeId, timer: &TimerOf<Self>) -> bool {
+        let _ = (id, timer);
+        false
     }
 
-    /// A property that must hold in at least one world, to show that the check is not vacuous.
-    #[must_use]
-    pub const fn sometimes(name: &'static str, holds: fn(&World<S>) -> bool) -> Self {
-        Self { name, kind: Kind::Sometimes, claim: Claim::State(holds), premise: None }
+    // The environment
+
+    /// The states that a world can begin in. By default a single one, in which all nodes are new.
+    fn initial_states(&self) -> Vec<InitialState<Self>> {
+        vec![InitialState::default()]
     }
 
-    /// A property that [`Spec::observe`] must never report as violated.
-    #[must_use]
-    pub const fn observed(name: &'static str) -> Self {
-        Self { name, kind: Kind::Always, claim: Claim::Observed, premise: None }
+    /// The next action before the exploration begins; `None` once the initial state is reached. `offered` lists
+    /// the actions that are possible. With a prologue, a world can begin in a state that no disk alone could
+    /// produce, with an elected leader for example.
+    ///
+    /// Observers see the events of the prologue, but state predicates are only checked on its last state. The
+    /// prologue is cut short after 256 actions, or at an action that is refused. The exploration then begins
+    /// from there, and the summary of the check says so.
+    fn prologue(&self, world: &World<Self>, offered: &[ActionOf<Self>]) -> Option<ActionOf<Self>> {
+        let _ = (world, offered);
+        None
     }
 
-    /// Adds the premise of this property. Reports say whether any event met it. If none did in any world, the
-    /// property is vacuous, and the check fails.
-    #[must_use]
-    pub const fn with_premise(self, premise: Premise<S>) -> Self {
-        Self { premise: Some(premise), ..self }
+    /// If `machine` exceeds one of the protocol's own bounds, returns the name of that bound (such as
+    /// `"terms"`). The action that led to this machine is then withheld (not explored) and counted under that
+    /// name.
+    fn exceeded_bound(&self, machine: &Self::Machine) -> Option<&'static str> {
+        let _ = machine;
+        None
     }
-}
 
-/// For [`Spec::observe`]: the name of `property` as an error unless it `holds`.
-///
-/// # Errors
-/// It does not hold.
-pub const fn ensure(holds: bool, property: &'static str) -> Result<(), &'static str> {
-    if holds { Ok(()) } else { Err(property) }
+    /// The protocol's own bounds, for the report.
+    fn bounds(&self) -> Bounds {
+        Bounds::new()
+    }
+
+    /// The disk and the recovered machine that `node` ends up with if an operator restarts it with `mistake`.
+    /// `disk` and `applied` are what the preceding crash left behind. Returns `None` if the model does not
+    /// include this mistake, which is the default. The result must depend only on the arguments, so derive
+    /// another node's disk from this one with [`disk_of`](crate::world::disk_of).
+    ///
+    /// If recovery rejects the wrong disk, the node restarts with its own disk. Otherwise the world continues
+    /// with the returned state.
+    fn wrong_start(
+        &self,
+        node: NodeId,
+        mistake: Mistake,
+        disk: &ImageOf<Self>,
+        applied: u64,
+    ) -> Option<FoundState<Self>> {
+        let _ = (node, mistake, disk, applied);
+        None
+    }
+
+    /// Whether the protocol claims to survive that `node` is started by `mistake` in this world; such a start
+    /// happens only then. Most protocols survive no more than a minority of emptied disks. The answer depends
+    /// on nodes and history only, as [`faults_are_invisible`](Self::faults_are_invisible)
+    /// requires of requests.
+    fn survives_wrong_start(&self, world: &World<Self>, node: NodeId, mistake: Mistake) -> bool {
+        let _ = (world, node, mistake);
+        true
+    }
+
+    /// A record that `disk` gains at each crash of `node`, although the machine has not written it. None by default.
+    ///
+    /// This models a value that a real node generates at random on each start, such as an incarnation id.
+    /// [`Spec::recover`] sees only the disk, so without this record two incarnations would get the same id
+    /// whenever the first one wrote nothing. Store a crash counter in a cell, and derive the id from it. The
+    /// method is not given the machine, so it cannot accidentally save state that the crash should lose.
+    ///
+    /// A disk with nothing but this record counts as that of a first start. [`wrong_start`](Self::wrong_start) receives the disk with
+    /// the record, and must pass the count on. Each crash yields a new state, so bound the crashes.
+    fn record_at_crash(&self, node: NodeId, disk: &ImageOf<Self>) -> Option<RecordOf<Self::Machine>> {
+        let _ = (node, disk);
+        None
+    }
+
+    /// Whether the network can lose messages. Even with `false`, a crash loses the messages that are still
+    /// waiting for an fsync. Few real networks are as reliable as `false` assumes.
+    ///
+    /// For a network that delivers every message, also return `true` from [`keeps_equal_messages`](Self::keeps_equal_messages).
+    fn loses_messages(&self) -> bool {
+        true
+    }
+
+    /// Whether a message stays in flight beside an equal one with the same sender and receiver, so that both can arrive.
+    ///
+    /// By default the two merge into one, which keeps a world with retransmissions small. But a protocol that counts its
+    /// messages then sees a loss, even on a network without losses. The summary of a check says if messages have merged.
+    ///
+    /// With `true`, each copy counts towards [`Limits::in_flight`](crate::world::Limits::in_flight). Set that limit if a timer
+    /// sends again, or the world is infinite. A search then explores every loss at every moment, even with
+    /// [`faults_are_invisible`](Self::faults_are_invisible).
+    ///
+    /// One merge remains, because real nodes have it too: the [ledger](quorate::ledger) drops a message if the last effect
+    /// that waits for an fsync is an equal message. The summary reports that too. Number your messages if it must not happen.
+    fn keeps_equal_messages(&self) -> bool {
+        false
+    }
+
+    /// Whether messages of `from` can reach `to`: `false` across a network partition that lasts as long as the world.
+    fn is_connected(&self, from: NodeId, to: NodeId) -> bool {
+        let _ = (from, to);
+        true
+    }
+
+    /// The encoding with which machines send long messages in chunks. None by default.
+    fn codec(&self) -> Option<Codec<MessageOf<Self>>> {
+        None
+    }
+
+    /// Whether steps make choices ([`Context::choose`](quorate::machine::Context::choose)). Choices are enumerated only
+    /// then, since that costs a second step. A choice that was not announced here is a violation.
+    ///
+    /// A search fails at a step with more than 65,536 results. A walk draws one of them.
+    fn makes_choices(&self) -> bool {
+        false
+    }
+
+    /// The amounts by which one tick can move a node's clock, in nanoseconds. Leave it empty if the machine
+    /// reads no clock. If it is empty and a step reads the clock, the check fails unless the spec has a
+    /// [`Waiver`](Waiver).
+    ///
+    /// A clock begins at zero with each start of its node. For properties, [`Node::true_time`](crate::node::Node::true_time) runs on.
+    fn ticks(&self) -> &[i64] {
+        &[]
+    }
+
+    /// Whether `timer` may expire on node `id`. Returning `false` bounds the state space, for example to keep
+    /// a node passive so that it only responds to others. Reports list it as the bound `can_expire`.
+    fn can_expire(&self, id: NodeId, timer: &TimerOf<Self>) -> bool {
+        let _ = (id, timer);
+        true
+    }
+
+    /// Whether a message that a node sends to itself arrives before the results of disk reads that the node
+    /// requested earlier. That models a runtime that reads in the background. By default, such messages and
+    /// read results arrive in the order in which the node emitted the messages and the read requests.
+    fn loopbacks_overtake_reads(&self) -> bool {
+        false
+    }
+
+    // Reductions
+
+    /// Whether nodes (of one [kind](Self::kind)) are interchangeable, so that worlds that differ only by the
+    /// names of nodes count as one. `false` for nodes with ranks, neighbours or roles by name. The
+    /// [origin](quorate::machine::Machine::origin) of a message is not renamed, so it must not depend on a name.
+    ///
+    /// Every method of the spec must then treat all nodes of a kind alike: renaming the nodes in the arguments renames
+    /// the answer, and changes nothing else. [`Rules::check_symmetry`](crate::world::Rules::check_symmetry) tests that.
+    ///
+    /// A search compares each step that it has not seen before with the same step of renamed nodes. If they differ, it starts
+    /// again without the reduction, and its summary says so. It tries all renamings if there are at most 720, as for six
+    /// nodes. Beyond that it only swaps two nodes, which can miss a bug of one link, and the summary says that too.
+    ///
+    /// Properties of states, [`requests`](Self::requests) and [`check_transition`](Self::check_transition) read the whole
+    /// world, and are compared only in the states that have a new step. If they treat one node differently, the reduction
+    /// can still hide a bug. If the search misses a `sometimes` property, it starts again without the reduction before it
+    /// fails, unless the spec has [`UnmetPremises`](Waiver::UnmetPremises).
+    fn is_symmetric(&self) -> bool {
+        false
+    }
+
+    /// The kind of a node, where not all are alike: with [`is_symmetric`](Self::is_symmetric), only nodes of
+    /// one kind are interchangeable. Participants are, for example, but not with their coordinator. Each kind must be
+    /// a contiguous range of names: if the kinds descend from one node to the next, a search uses no symmetry.
+    fn kind(&self, node: NodeId) -> u8 {
+        let _ = node;
+        0
+    }
+
+    /// A summary of a machine that no renaming of nodes changes. The finer the summary, the faster symmetry is.
+    fn signature(&self, machine: &Self::Machine) -> u64 {
+        let _ = machine;
+        0
+    }
+
+    /// A hash of what `machine` knows about the node `about`, such as whether it voted for that node, or that
+    /// node's replication progress. It must not depend on node ids: renaming the nodes in both arguments must
+    /// give the same result. Symmetry reduction uses it to distinguish nodes with the same
+    /// [`signature`](Self::signature).
+    fn relation(&self, machine: &Self::Machine, about: NodeId) -> u64 {
+        let _ = (machine, about);
+        0
+    }
+
+    /// A summary of a message that no renaming of nodes changes.
+    fn message_signature(&self, message: &MessageOf<Self>) -> u64 {
+        let _ = message;
+        0
+    }
+
+    /// Whether delivering `message` to `receiver` has no effect, now and at any later time. That must hold
+    /// whatever happens to the receiver first, including a crash that reverts it to its disk. Such a message
+    /// is removed from the network immediately, because it would only count against the limit on messages in
+    /// flight.
+    fn is_without_effect(&self, receiver: &Frozen<Self>, from: NodeId, message: &MessageOf<Self>) -> bool {
+        let _ = (receiver, from, message);
+        false
+    }
+
+    /// Whether [`requests`](Self::requests) and all properties ignore the messages in flight and the budgets
+    /// spent ([`World::network`](crate::world::World::network),
+    /// [`World::spent`](crate::world::World::spent)), except for the number of requests. If so, the search
+    /// drops a message only when an action would otherwise exceed the limit on messages in flight, and skips
+    /// actions that do nothing but spend a budget. `world/successors.rs` explains why that is sound.
+    fn faults_are_invisible(&self) -> bool {
+        false
+    }
+
+    /// Whether the search may treat a step that sends nothing, and the fsync of its records, as atomic: no
+    /// other node acts until the records are durable or the node has crashed.
+    ///
+    /// That is sound only if the timing of the fsync cannot be observed. So no property may compare the
+    /// node's state with what other nodes do in the meantime, except through messages that the node has sent.
+    /// And a node's requests may depend only on that node and on what others have sent. See
+    /// `world/successors.rs`.
+    fn flushes_atomically(&self) -> bool {
+        false
+    }
+
+    /// Whether a node that waits for its disk may send messages in the meantime (immediate effects), so that
+    /// others can know what the node loses in a crash.
+    fn sends_before_persist(&self) -> bool {
+        true
+    }
+
+    /// Returns the canonical node and history that stand for all those that behave alike from now on. For
+    /// machines with values that only grow (generations, serial numbers, clock readings): such values become
+    /// relative to the present, so that the number of worlds is finite. Called after each action for the node
+    /// that it changed, and for every node of an initial world. `None` if node and history are canonical
+    /// already.
+    ///
+    /// Values that are renamed in the machine must be renamed in the history and in the requests alike. Neither
+    /// messages nor other nodes may refer to them.
+    ///
+    /// [`Node::started_at`] grows for ever if neither crashes nor ticks are limited. [`Node::new`] sets it to zero.
+    fn canonicalize(
+        &self,
+        id: NodeId,
+        node: &Node<Self>,
+        history: &Self::History,
+    ) -> Option<(Node<Self>, Self::History)> {
+        let _ = (id, node, history);
+        None
+    }
+
+    // Rendering
+
+    /// A machine in a few words (its role, its term): shown in traces where it changes. Without a summary, each step
+    /// shows the fields that it has changed, by `Debug`.
+    fn summary(&self, machine: &Self::Machine) -> String {
+        let _ = machine;
+        String::new()
+    }
+
+    /// The phase of a machine (its role and its term), for drawings: a phase has one colour and this label in
+    /// the lane of its node. `None` where there are no phases.
+    fn phase_label(&self, machine: &Self::Machine) -> Option<PhaseLabel> {
+        let _ = machine;
+        None
+    }
+
+    /// A message, a record or the like in a few words, for traces.
+    fn show(&self, shown: &Shown<'_, Self>) -> String {
+        shown.debug()
+    }
+
+    // Coverage
+
+    /// All phases, inputs, transitions and outcomes that exist, by name. Without phases, no coverage is reported.
+    fn vocabulary(&self) -> Vocabulary {
+        Vocabulary::default()
+    }
+
+    /// The phase of a machine, as the vocabulary names it.
+    fn phase(&self, machine: &Self::Machine) -> &'static str {
+        let _ = machine;
+        ""
+    }
+
+    /// The kind of input that `event` is to a machine in this state, as the vocabulary names it. Events that every machine
+    /// has [are named already](Event::name).
+    fn input(&self, before: &Self::Machine, event: &Event<'_, Self>) -> &'static str {
+        let _ = before;
+        event.name()
+    }
+
+    /// What `notice` means to an application, as the vocabulary names it, where it is worth counting.
+    fn outcome(&self, notice: &NoticeOf<Self>) -> Option<&'static str> {
+        let _ = notice;
+        None
+    }
 }

@@ -6,7 +6,7 @@
 //! the summaries are; coarse summaries only cost time. (The exception is two worlds of one set with the same
 //! 64-bit fingerprint, which the set of visited states cannot distinguish either.)
 //!
-//! A search does not trust the spec's [claim](crate::spec::ReductionClaims::is_symmetric) that nodes are
+//! A search does not trust the spec's [claim](crate::spec::Spec::is_symmetric) that nodes are
 //! interchangeable. It compares its steps under renaming, and drops the reduction if they differ.
 
 use std::sync::Arc;
@@ -98,7 +98,7 @@ impl<S: Spec> Rules<S> {
 
     /// The kind of each node. Only nodes of one kind are interchangeable.
     fn kinds(&self, world: &World<S>) -> SmallVec<[u8; 8]> {
-        world.ids().map(|id| self.spec().extensions().reductions.kind(id)).collect()
+        world.ids().map(|id| self.spec().kind(id)).collect()
     }
 
     /// A hash of each node and of the messages in flight to and from it. It does not depend on node ids, so
@@ -119,13 +119,13 @@ impl<S: Spec> Rules<S> {
         summaries
     }
 
-    /// Breaks ties between summaries by mixing in `ReductionClaims::relation`: what each node knows about the
+    /// Breaks ties between summaries by mixing in `Spec::relation`: what each node knows about the
     /// others, and what they know about it.
     fn refine(&self, world: &World<S>, summaries: &mut SmallVec<[u64; 8]>) {
         let own = summaries.clone();
         for (from, holder) in world.nodes().iter().enumerate() {
             for (to, about) in world.ids().enumerate() {
-                let relation = self.spec().extensions().reductions.relation(&holder.machine, about);
+                let relation = self.spec().relation(&holder.machine, about);
                 let itself = u64::from(from == to);
                 summaries[from] = summaries[from].wrapping_add(mix(mix(relation, own[to]), 3 + itself));
                 summaries[to] = summaries[to].wrapping_add(mix(mix(relation, own[from]), 5 + itself));
@@ -181,7 +181,7 @@ impl<S: Spec> Rules<S> {
     fn interchangeable_kinds(&self) -> Summaries {
         let mut kinds = Summaries::new();
         for id in (0..self.spec().nodes()).filter(|_| self.is_symmetric()) {
-            kinds.push((self.spec().extensions().reductions.kind(NodeId(id as u64)), 0));
+            kinds.push((self.spec().kind(NodeId(id as u64)), 0));
         }
         kinds
     }

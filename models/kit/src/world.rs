@@ -386,7 +386,7 @@ pub struct Rules<S: Spec> {
     /// walk did, and not only those with a limit (see [`Spent`]).
     replays_walks: bool,
     /// Whether `successors` includes crashes and wrong starts. It is cleared to look for a trace without
-    /// crashes. A crash limit of 0 would not do, because it would also apply to `Environment::prologue`, and
+    /// crashes. A crash limit of 0 would not do, because it would also apply to `Spec::prologue`, and
     /// so could change the initial worlds.
     explores_crashes: bool,
     pub(crate) rename_cache: PerThread<RenameCache>,
@@ -400,14 +400,13 @@ impl<S: Spec> Rules<S> {
     pub fn new(spec: S, limits: Limits) -> Self {
         let mut properties = common_properties();
         properties.extend(spec.properties());
-        let claims = spec.extensions().reductions;
         // Symmetry reduction renames the nodes after sorting them by kind. If the kinds are not already in
         // ascending order, a node could get the id of a node of another kind, so we turn it off.
-        let kinds = (0..spec.nodes()).map(|at| claims.kind(NodeId(at as u64)));
-        let symmetric = claims.is_symmetric() && kinds.is_sorted();
-        let layers = claims.faults_are_invisible();
+        let kinds = (0..spec.nodes()).map(|at| spec.kind(NodeId(at as u64)));
+        let symmetric = spec.is_symmetric() && kinds.is_sorted();
+        let layers = spec.faults_are_invisible();
         // The argument for late losses (see `successors.rs`) needs a network that is a set.
-        let keeps_equal_messages = spec.extensions().environment.keeps_equal_messages();
+        let keeps_equal_messages = spec.keeps_equal_messages();
         let late_losses = layers && !keeps_equal_messages;
         // A wrong start can roll back or erase a disk. The reductions `removes_without_effect` and
         // `atomic_flushes` rely on disks that keep their content, so both are off if wrong starts are allowed
@@ -441,28 +440,28 @@ impl<S: Spec> Rules<S> {
     }
 
     /// Keeps messages without effect in flight
-    /// ([`ReductionClaims::is_without_effect`](crate::spec::ReductionClaims::is_without_effect)).
+    /// ([`Spec::is_without_effect`](crate::spec::Spec::is_without_effect)).
     #[must_use]
     pub fn keeping_messages_without_effect(self) -> Self {
         Self { removes_without_effect: false, ..self }
     }
 
     /// Explores every message loss at every moment
-    /// ([`ReductionClaims::faults_are_invisible`](crate::spec::ReductionClaims::faults_are_invisible)).
+    /// ([`Spec::faults_are_invisible`](crate::spec::Spec::faults_are_invisible)).
     #[must_use]
     pub fn with_early_losses(self) -> Self {
         Self { late_losses: false, ..self }
     }
 
     /// Lets other nodes act while a silent node waits for its disk
-    /// ([`ReductionClaims::flushes_atomically`](crate::spec::ReductionClaims::flushes_atomically)).
+    /// ([`Spec::flushes_atomically`](crate::spec::Spec::flushes_atomically)).
     #[must_use]
     pub fn without_atomic_flushes(self) -> Self {
         Self { atomic_flushes: false, ..self }
     }
 
     /// Visits a world again for every combination of spent budgets
-    /// ([`ReductionClaims::faults_are_invisible`](crate::spec::ReductionClaims::faults_are_invisible)).
+    /// ([`Spec::faults_are_invisible`](crate::spec::Spec::faults_are_invisible)).
     #[must_use]
     pub fn without_layers(self) -> Self {
         Self { layers: false, ..self }
@@ -565,7 +564,7 @@ impl<S: Spec> Rules<S> {
     /// The coverage of everything that these rules were applied to so far.
     #[must_use]
     pub fn coverage(&self) -> Coverage {
-        let mut coverage = Coverage::new(self.spec.extensions().coverage.vocabulary());
+        let mut coverage = Coverage::new(self.spec.vocabulary());
         if coverage.has_vocabulary() {
             self.step_cache.all().for_each(|memory| memory.tally.add_to(&mut coverage));
         }

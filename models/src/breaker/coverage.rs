@@ -8,7 +8,7 @@ use quorate::resilience::breaker::{Breaker, Change, FinishError, Notice, Outcome
 use super::{BreakerSpec, History};
 use quorate_check::coverage::{START, UNLISTED, Vocabulary};
 use quorate_check::labels;
-use quorate_check::spec::{CoverageClasses, Event, Observation};
+use quorate_check::spec::{Event, Observation};
 
 const CLOSED: &str = "closed";
 const OPEN: &str = "open";
@@ -40,37 +40,29 @@ const VOCABULARY: Vocabulary = Vocabulary {
     impossible_outcomes: &[],
 };
 
-impl CoverageClasses<Self> for BreakerSpec {
-    fn vocabulary(&self) -> Vocabulary {
-        VOCABULARY
-    }
+pub(super) fn vocabulary() -> Vocabulary {
+    VOCABULARY
+}
 
-    fn phase(&self, breaker: &Breaker) -> &'static str {
-        phase(breaker)
-    }
-
-    fn input(&self, before: &Breaker, event: &Event<'_, Self>) -> &'static str {
-        match event {
-            Event::Requested(Request::Acquire { .. }) => ACQUIRE,
-            Event::Requested(Request::SetMode(_)) => SET_MODE,
-            Event::Requested(Request::Finish { token, .. })
-                if before.outstanding().all(|held| held != *token) =>
-            {
-                NOT_OUTSTANDING
-            }
-            Event::Requested(Request::Finish { outcome, .. }) => {
-                finish(*outcome).unwrap_or_else(|| event.name())
-            }
-            other => other.name(),
+pub(super) fn input(before: &Breaker, event: &Event<'_, BreakerSpec>) -> &'static str {
+    match event {
+        Event::Requested(Request::Acquire { .. }) => ACQUIRE,
+        Event::Requested(Request::SetMode(_)) => SET_MODE,
+        Event::Requested(Request::Finish { token, .. })
+            if before.outstanding().all(|held| held != *token) =>
+        {
+            NOT_OUTSTANDING
         }
-    }
-
-    fn outcome(&self, notice: &Notice) -> Option<&'static str> {
-        outcome(notice).or(Some(UNLISTED))
+        Event::Requested(Request::Finish { outcome, .. }) => finish(*outcome).unwrap_or_else(|| event.name()),
+        other => other.name(),
     }
 }
 
-const fn phase(breaker: &Breaker) -> &'static str {
+pub(super) fn outcome(notice: &Notice) -> Option<&'static str> {
+    listed_outcome(notice).or(Some(UNLISTED))
+}
+
+pub(super) const fn phase(breaker: &Breaker) -> &'static str {
     match breaker.state() {
         State::Closed => CLOSED,
         State::Open => OPEN,
@@ -88,7 +80,7 @@ labels! {
 }
 
 labels! {
-    OUTCOMES = fn outcome(notice: &Notice) {
+    OUTCOMES = fn listed_outcome(notice: &Notice) {
         Notice::Admitted { .. } => "admitted",
         Notice::Refused { reason: Refusal::Open { .. }, .. } => "refused: open",
         Notice::Refused { reason: Refusal::Probing { .. }, .. } => "refused: probing",

@@ -4,7 +4,6 @@ use quorate::resilience::breaker::{Request, State};
 
 use super::BreakerSpec;
 use quorate_check::liveness::{Fairness, LeadsTo};
-use quorate_check::spec::Liveness;
 use quorate_check::world::{Action, ActionOf, World};
 
 /// An open breaker eventually admits a probe.
@@ -15,33 +14,31 @@ pub const DECIDES: &str = "a half-open breaker eventually opens or closes";
 /// The number of callers in the liveness world.
 pub(super) const CALLERS: usize = 3;
 
-impl Liveness<Self> for BreakerSpec {
-    /// The liveness properties. Each also counts as met once every caller holds a token that it never
-    /// finishes. The breaker changes state only when it is called, and nobody is left to call it then.
-    fn leads_to(&self) -> Vec<LeadsTo<Self>> {
-        vec![
-            LeadsTo {
-                name: PROBES,
-                from: |world| is_in_state(world, State::Open),
-                to: |world| !is_in_state(world, State::Open) || all_callers_busy(world),
-                allowed_forever: ticks_and_acquires,
-            },
-            LeadsTo {
-                name: DECIDES,
-                from: |world| is_in_state(world, State::HalfOpen),
-                to: |world| !is_in_state(world, State::HalfOpen) || all_callers_busy(world),
-                allowed_forever: ticks_and_acquires,
-            },
-        ]
-    }
+/// The liveness properties. Each also counts as met once every caller holds a token that it never
+/// finishes. The breaker changes state only when it is called, and nobody is left to call it then.
+pub(super) fn liveness_properties() -> Vec<LeadsTo<BreakerSpec>> {
+    vec![
+        LeadsTo {
+            name: PROBES,
+            from: |world| is_in_state(world, State::Open),
+            to: |world| !is_in_state(world, State::Open) || all_callers_busy(world),
+            allowed_forever: ticks_and_acquires,
+        },
+        LeadsTo {
+            name: DECIDES,
+            from: |world| is_in_state(world, State::HalfOpen),
+            to: |world| !is_in_state(world, State::HalfOpen) || all_callers_busy(world),
+            allowed_forever: ticks_and_acquires,
+        },
+    ]
+}
 
-    /// We assume that the clock advances, and that a caller who can request admission again and again
-    /// eventually does (strong fairness).
-    fn fairness(&self, action: &ActionOf<Self>) -> Fairness {
-        match action {
-            Action::Request(_, Request::Acquire { .. }, _) => Fairness::Strong,
-            other => Fairness::default_for(other),
-        }
+/// We assume that the clock advances, and that a caller who can request admission again and again
+/// eventually does (strong fairness).
+pub(super) fn fairness(action: &ActionOf<BreakerSpec>) -> Fairness {
+    match action {
+        Action::Request(_, Request::Acquire { .. }, _) => Fairness::Strong,
+        other => Fairness::default_for(other),
     }
 }
 

@@ -10,15 +10,17 @@ use quorate::resilience::breaker::{Breaker, Config, Mode, Outcome, Request, Stat
 use quorate::time::{Delay, Time};
 use serde::{Deserialize, Serialize};
 
+use super::coverage;
 use super::history::Call;
+use super::liveness;
 use super::{History, properties};
 use crate::waivers;
 use quorate_check::check::Bounds;
+use quorate_check::coverage::Vocabulary;
+use quorate_check::liveness::{Fairness, LeadsTo};
 use quorate_check::node::Node;
-use quorate_check::spec::{
-    Environment, Extensions, Observation, PhaseLabel, Property, ReductionClaims, Rendering, Spec, Waiver,
-};
-use quorate_check::world::World;
+use quorate_check::spec::{Event, NoticeOf, Observation, PhaseLabel, Property, Spec, Waiver};
+use quorate_check::world::{ActionOf, World};
 
 /// Every way in which a call ends.
 const OUTCOMES: [Outcome; 4] = [Outcome::Succeeded, Outcome::Failed, Outcome::Ignored, Outcome::Cancelled];
@@ -128,12 +130,30 @@ impl Spec for BreakerSpec {
         waivers::COMMON
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, reductions: self, rendering: self, coverage: self, liveness: self }
+    fn vocabulary(&self) -> Vocabulary {
+        coverage::vocabulary()
     }
-}
 
-impl Environment<Self> for BreakerSpec {
+    fn phase(&self, machine: &Self::Machine) -> &'static str {
+        coverage::phase(machine)
+    }
+
+    fn input(&self, before: &Self::Machine, event: &Event<'_, Self>) -> &'static str {
+        coverage::input(before, event)
+    }
+
+    fn outcome(&self, notice: &NoticeOf<Self>) -> Option<&'static str> {
+        coverage::outcome(notice)
+    }
+
+    fn liveness_properties(&self) -> Vec<LeadsTo<Self>> {
+        liveness::liveness_properties()
+    }
+
+    fn fairness(&self, action: &ActionOf<Self>) -> Fairness {
+        liveness::fairness(action)
+    }
+
     fn bounds(&self) -> Bounds {
         let of = |number: u32| Some(u64::from(number));
         Bounds::from([
@@ -152,9 +172,7 @@ impl Environment<Self> for BreakerSpec {
     fn ticks(&self) -> &[i64] {
         &[1, -1]
     }
-}
 
-impl ReductionClaims<Self> for BreakerSpec {
     fn is_symmetric(&self) -> bool {
         false
     }
@@ -180,9 +198,7 @@ impl ReductionClaims<Self> for BreakerSpec {
         history.shift_time(history.last_reading, Breaker::CANONICAL_NOW);
         Some((node, history))
     }
-}
 
-impl Rendering<Self> for BreakerSpec {
     fn phase_label(&self, machine: &Breaker) -> Option<PhaseLabel> {
         let (label, hue) = match machine.state() {
             State::Closed => ("closed", 145),

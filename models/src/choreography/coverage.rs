@@ -6,7 +6,7 @@ use quorate::saga::{Action, End, Outcome, Resolution};
 use super::ChoreographySpec;
 use quorate_check::coverage::{CRASHED, FLUSHED, START, UNLISTED, Vocabulary};
 use quorate_check::labels;
-use quorate_check::spec::{CoverageClasses, Event};
+use quorate_check::spec::Event;
 
 const IDLE: &str = "no saga";
 const FORWARD: &str = "forward";
@@ -52,30 +52,28 @@ const VOCABULARY: Vocabulary = Vocabulary {
     impossible_outcomes: &[],
 };
 
-impl CoverageClasses<Self> for ChoreographySpec {
-    fn vocabulary(&self) -> Vocabulary {
-        VOCABULARY
-    }
+pub(super) fn vocabulary() -> Vocabulary {
+    VOCABULARY
+}
 
-    /// The phase of the first saga that has not ended, as far as this participant knows.
-    fn phase(&self, machine: &Participant<()>) -> &'static str {
-        let Some((_, standing)) = machine.sagas().find(|(saga, _)| machine.end(*saga).is_none()) else {
-            return if machine.sagas().len() == 0 { IDLE } else { ENDED };
-        };
-        match (standing.stuck.is_empty(), standing.facts.is_compensating()) {
-            (false, _) => STUCK,
-            (true, true) => BACK,
-            (true, false) => FORWARD,
-        }
+/// The phase of the first saga that has not ended, as far as this participant knows.
+pub(super) fn phase(machine: &Participant<()>) -> &'static str {
+    let Some((_, standing)) = machine.sagas().find(|(saga, _)| machine.end(*saga).is_none()) else {
+        return if machine.sagas().len() == 0 { IDLE } else { ENDED };
+    };
+    match (standing.stuck.is_empty(), standing.facts.is_compensating()) {
+        (false, _) => STUCK,
+        (true, true) => BACK,
+        (true, false) => FORWARD,
     }
+}
 
-    fn input(&self, _before: &Participant<()>, event: &Event<'_, Self>) -> &'static str {
-        resolution(event).or_else(|| other_input(event)).unwrap_or_else(|| event.name())
-    }
+pub(super) fn input(_before: &Participant<()>, event: &Event<'_, ChoreographySpec>) -> &'static str {
+    resolution(event).or_else(|| other_input(event)).unwrap_or_else(|| event.name())
+}
 
-    fn outcome(&self, notice: &Notice<()>) -> Option<&'static str> {
-        outcome(notice).or(Some(UNLISTED))
-    }
+pub(super) fn outcome(notice: &Notice<()>) -> Option<&'static str> {
+    listed_outcome(notice).or(Some(UNLISTED))
 }
 
 labels! {
@@ -108,7 +106,7 @@ labels! {
 }
 
 labels! {
-    OUTCOMES = fn outcome(notice: &Notice<()>) {
+    OUTCOMES = fn listed_outcome(notice: &Notice<()>) {
         Notice::Accepted { .. } => "accepted",
         Notice::Refused { reason: Refusal::TooLate, .. } => "refused: too late",
         Notice::Call(_) => "call",

@@ -7,7 +7,6 @@ use super::application::reported_stuck_steps;
 use super::history::SagaHistory;
 use super::{ChoreographySpec, History};
 use quorate_check::liveness::{Fairness, LeadsTo};
-use quorate_check::spec::Liveness;
 use quorate_check::world::{Action, ActionOf, World};
 
 /// Holds even if no application ever answers, because calls time out and attempts are limited. It assumes
@@ -22,34 +21,32 @@ pub const ENDS: &str =
 /// sagas.
 pub const FORGOTTEN: &str = "the initiator eventually forgets an ended saga";
 
-impl Liveness<Self> for ChoreographySpec {
-    fn leads_to(&self) -> Vec<LeadsTo<Self>> {
-        let mut all = vec![
-            LeadsTo {
-                name: ENDS_OR_STUCK,
-                from: has_begun,
-                to: ended_or_stuck,
-                allowed_forever: without_crashes_and_requests,
-            },
-            LeadsTo { name: ENDS, from: has_begun, to: has_ended, allowed_forever: with_answers_and_retries },
-        ];
-        if self.allowed_requests.forgets {
-            all.push(LeadsTo {
-                name: FORGOTTEN,
-                from: has_begun,
-                to: forgotten_by_initiator,
-                allowed_forever: with_answers_and_retries,
-            });
-        }
-        all
+pub(super) fn liveness_properties(spec: &ChoreographySpec) -> Vec<LeadsTo<ChoreographySpec>> {
+    let mut all = vec![
+        LeadsTo {
+            name: ENDS_OR_STUCK,
+            from: has_begun,
+            to: ended_or_stuck,
+            allowed_forever: without_crashes_and_requests,
+        },
+        LeadsTo { name: ENDS, from: has_begun, to: has_ended, allowed_forever: with_answers_and_retries },
+    ];
+    if spec.allowed_requests.forgets {
+        all.push(LeadsTo {
+            name: FORGOTTEN,
+            from: has_begun,
+            to: forgotten_by_initiator,
+            allowed_forever: with_answers_and_retries,
+        });
     }
+    all
+}
 
-    /// Strong fairness for final answers, retries of operators and `Forget`; the default for all other actions.
-    fn fairness(&self, action: &ActionOf<Self>) -> Fairness {
-        match action {
-            Action::Request(_, request, _) if is_expected_request(request) => Fairness::Strong,
-            other => Fairness::default_for(other),
-        }
+/// Strong fairness for final answers, retries of operators and `Forget`; the default for all other actions.
+pub(super) fn fairness(action: &ActionOf<ChoreographySpec>) -> Fairness {
+    match action {
+        Action::Request(_, request, _) if is_expected_request(request) => Fairness::Strong,
+        other => Fairness::default_for(other),
     }
 }
 

@@ -5,31 +5,29 @@ use quorate::saga::StepSet;
 use quorate::saga::choreography::{Entry, Facts, Message, Participant, Publication};
 
 use super::ChoreographySpec;
-use quorate_check::spec::{Rendering, Shown};
+use quorate_check::spec::Shown;
 
-impl Rendering<Self> for ChoreographySpec {
-    fn show(&self, shown: &Shown<'_, Self>) -> String {
-        match shown {
-            Shown::Message(Message::Event(Publication { saga, facts, .. })) => {
-                format!("event, {saga}: {}", show_facts(facts))
-            }
-            Shown::Message(Message::Ack { saga, facts }) => format!("ack, {saga}: {}", show_facts(facts)),
-            Shown::Message(Message::Forgotten { initiator, low_watermark }) => {
-                format!("forgotten, below {low_watermark} of {initiator}")
-            }
-            Shown::Record(record @ Record::Append { .. }) => {
-                let entries = record.appended();
-                let entries = entries.map(|(index, entry)| format!("{index}: {}", show_entry(entry)));
-                entries.collect::<Vec<_>>().join("; ")
-            }
-            other => other.debug(),
+pub(super) fn show(shown: &Shown<'_, ChoreographySpec>) -> String {
+    match shown {
+        Shown::Message(Message::Event(Publication { saga, facts, .. })) => {
+            format!("event, {saga}: {}", show_facts(facts))
         }
+        Shown::Message(Message::Ack { saga, facts }) => format!("ack, {saga}: {}", show_facts(facts)),
+        Shown::Message(Message::Forgotten { initiator, low_watermark }) => {
+            format!("forgotten, below {low_watermark} of {initiator}")
+        }
+        Shown::Record(record @ Record::Append { .. }) => {
+            let entries = record.appended();
+            let entries = entries.map(|(index, entry)| format!("{index}: {}", show_entry(entry)));
+            entries.collect::<Vec<_>>().join("; ")
+        }
+        other => other.debug(),
     }
+}
 
-    fn summary(&self, machine: &Participant<()>) -> String {
-        let of = machine.sagas().map(|(saga, standing)| format!("{saga}: {}", show_facts(&standing.facts)));
-        of.collect::<Vec<_>>().join("; ")
-    }
+pub(super) fn summary(machine: &Participant<()>) -> String {
+    let of = machine.sagas().map(|(saga, standing)| format!("{saga}: {}", show_facts(&standing.facts)));
+    of.collect::<Vec<_>>().join("; ")
 }
 
 fn show_entry(entry: &Entry<()>) -> String {

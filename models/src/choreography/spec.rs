@@ -9,12 +9,17 @@ use quorate::saga::{Cause, Definition, SagaId};
 use serde::{Deserialize, Serialize};
 
 use super::application::{self, AllowedRequests};
+use super::coverage;
+use super::liveness;
+use super::render;
 use super::{History, Plan, canonicalize, observe, properties};
 use crate::waivers;
 use quorate_check::check::Bounds;
+use quorate_check::coverage::Vocabulary;
+use quorate_check::liveness::{Fairness, LeadsTo};
 use quorate_check::node::{ImageOf, Node};
-use quorate_check::spec::{Environment, Extensions, Observation, Property, ReductionClaims, Spec, Waiver};
-use quorate_check::world::World;
+use quorate_check::spec::{Event, NoticeOf, Observation, Property, Shown, Spec, Waiver};
+use quorate_check::world::{ActionOf, World};
 
 /// The cluster id of the model.
 const CLUSTER: ClusterId = ClusterId(1);
@@ -125,12 +130,38 @@ impl Spec for ChoreographySpec {
         waivers::COMMON
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, reductions: self, rendering: self, coverage: self, liveness: self }
+    fn vocabulary(&self) -> Vocabulary {
+        coverage::vocabulary()
     }
-}
 
-impl Environment<Self> for ChoreographySpec {
+    fn phase(&self, machine: &Self::Machine) -> &'static str {
+        coverage::phase(machine)
+    }
+
+    fn input(&self, before: &Self::Machine, event: &Event<'_, Self>) -> &'static str {
+        coverage::input(before, event)
+    }
+
+    fn outcome(&self, notice: &NoticeOf<Self>) -> Option<&'static str> {
+        coverage::outcome(notice)
+    }
+
+    fn liveness_properties(&self) -> Vec<LeadsTo<Self>> {
+        liveness::liveness_properties(self)
+    }
+
+    fn fairness(&self, action: &ActionOf<Self>) -> Fairness {
+        liveness::fairness(action)
+    }
+
+    fn show(&self, shown: &Shown<'_, Self>) -> String {
+        render::show(shown)
+    }
+
+    fn summary(&self, machine: &Self::Machine) -> String {
+        render::summary(machine)
+    }
+
     fn exceeded_bound(&self, machine: &Participant<()>) -> Option<&'static str> {
         let timed_out = machine.sagas().any(|(_, saga)| {
             saga.failed_attempts.iter().any(|tries| tries > 0)
@@ -152,9 +183,7 @@ impl Environment<Self> for ChoreographySpec {
             ("resolutions", Some(self.allowed_requests.resolutions).filter(|most| *most < u64::MAX)),
         ])
     }
-}
 
-impl ReductionClaims<Self> for ChoreographySpec {
     fn faults_are_invisible(&self) -> bool {
         true
     }

@@ -8,7 +8,7 @@ use quorate::either::{Either, Notice, Notice::Left, Notice::Right};
 use super::{CommitSpec, Message, Node};
 use quorate_check::coverage::{CRASHED, FLUSHED, Labels, START, UNLISTED, Vocabulary};
 use quorate_check::labels;
-use quorate_check::spec::{CoverageClasses, Event, NoticeOf};
+use quorate_check::spec::{Event, NoticeOf};
 
 const C_EMPTY: &str = "coordinator: nothing open";
 const C_ONE_PHASE: &str = "coordinator: one phase";
@@ -74,46 +74,44 @@ const VOCABULARY: Vocabulary = Vocabulary {
     ],
 };
 
-impl CoverageClasses<Self> for CommitSpec {
-    fn vocabulary(&self) -> Vocabulary {
-        VOCABULARY
-    }
+pub(super) fn vocabulary() -> Vocabulary {
+    VOCABULARY
+}
 
-    /// The phase of the earliest transaction that has not finished.
-    fn phase(&self, machine: &Node) -> &'static str {
-        match machine {
-            Either::Left(coordinator) => match coordinator.transactions().next() {
-                None => C_EMPTY,
-                Some((_, coordinator::Phase::OnePhase)) => C_ONE_PHASE,
-                Some((_, coordinator::Phase::Collecting)) => C_COLLECTING,
-                Some((_, coordinator::Phase::Decided(Outcome::Commit))) => C_COMMIT,
-                Some((_, coordinator::Phase::Decided(Outcome::Abort))) => C_ABORT,
-            },
-            Either::Right(participant) => {
-                let open = participant.transactions().find(|(_, phase)| {
-                    !matches!(phase, participant::Phase::Finished(_) | participant::Phase::Forgotten)
-                });
-                match open {
-                    Some((_, participant::Phase::Preparing)) => P_ASKED,
-                    Some((_, participant::Phase::InDoubt { heuristic: None })) => P_DOUBT,
-                    Some((_, participant::Phase::InDoubt { .. })) => P_RESOLVED,
-                    Some((_, participant::Phase::Decided(Outcome::Commit))) => P_COMMIT,
-                    Some((_, participant::Phase::Decided(Outcome::Abort))) => P_ABORT,
-                    _ if participant.transactions().next().is_none() => P_NEW,
-                    _ => P_ENDED,
-                }
+/// The phase of the earliest transaction that has not finished.
+pub(super) fn phase(machine: &Node) -> &'static str {
+    match machine {
+        Either::Left(coordinator) => match coordinator.transactions().next() {
+            None => C_EMPTY,
+            Some((_, coordinator::Phase::OnePhase)) => C_ONE_PHASE,
+            Some((_, coordinator::Phase::Collecting)) => C_COLLECTING,
+            Some((_, coordinator::Phase::Decided(Outcome::Commit))) => C_COMMIT,
+            Some((_, coordinator::Phase::Decided(Outcome::Abort))) => C_ABORT,
+        },
+        Either::Right(participant) => {
+            let open = participant.transactions().find(|(_, phase)| {
+                !matches!(phase, participant::Phase::Finished(_) | participant::Phase::Forgotten)
+            });
+            match open {
+                Some((_, participant::Phase::Preparing)) => P_ASKED,
+                Some((_, participant::Phase::InDoubt { heuristic: None })) => P_DOUBT,
+                Some((_, participant::Phase::InDoubt { .. })) => P_RESOLVED,
+                Some((_, participant::Phase::Decided(Outcome::Commit))) => P_COMMIT,
+                Some((_, participant::Phase::Decided(Outcome::Abort))) => P_ABORT,
+                _ if participant.transactions().next().is_none() => P_NEW,
+                _ => P_ENDED,
             }
         }
     }
+}
 
-    fn input(&self, _before: &Node, event: &Event<'_, Self>) -> &'static str {
-        let label = coordinator_input(event).or_else(|| participant_input(event)).or_else(|| answer(event));
-        label.unwrap_or_else(|| event.name())
-    }
+pub(super) fn input(_before: &Node, event: &Event<'_, CommitSpec>) -> &'static str {
+    let label = coordinator_input(event).or_else(|| participant_input(event)).or_else(|| answer(event));
+    label.unwrap_or_else(|| event.name())
+}
 
-    fn outcome(&self, notice: &NoticeOf<Self>) -> Option<&'static str> {
-        outcome(notice).or(Some(UNLISTED))
-    }
+pub(super) fn outcome(notice: &NoticeOf<CommitSpec>) -> Option<&'static str> {
+    listed_outcome(notice).or(Some(UNLISTED))
 }
 
 labels! {
@@ -165,7 +163,7 @@ labels! {
 }
 
 labels! {
-    OUTCOMES = fn outcome(notice: &NoticeOf<CommitSpec>) {
+    OUTCOMES = fn listed_outcome(notice: &NoticeOf<CommitSpec>) {
         Left(FromCoordinator::Begun { .. }) => "begun",
         Left(FromCoordinator::Accepted { .. }) => "accepted",
         Left(FromCoordinator::Decided { outcome: Outcome::Commit, .. }) => "decided: commit",

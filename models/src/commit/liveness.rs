@@ -9,7 +9,7 @@ use quorate::either::Either;
 
 use super::{CommitSpec, Node};
 use quorate_check::liveness::{Fairness, LeadsTo};
-use quorate_check::spec::{Liveness, RequestOf, TimerOf};
+use quorate_check::spec::{RequestOf, TimerOf};
 use quorate_check::world::{Action, ActionOf, World};
 
 /// A coordinator decides even if participants do not answer, and forgets the transaction once all know the outcome.
@@ -17,33 +17,31 @@ pub const FORGETS: &str = "a coordinator eventually finishes every transaction";
 /// No participant stays in doubt or keeps locks forever.
 pub const RELEASES: &str = "a participant eventually finishes every transaction";
 
-impl Liveness<Self> for CommitSpec {
-    fn leads_to(&self) -> Vec<LeadsTo<Self>> {
-        vec![
-            LeadsTo {
-                name: FORGETS,
-                from: has_pending_coordinator,
-                to: |world| !has_pending_coordinator(world),
-                allowed_forever: is_fault_free,
-            },
-            LeadsTo {
-                name: RELEASES,
-                from: has_pending_participant,
-                to: |world| !has_pending_participant(world),
-                allowed_forever: is_fault_free,
-            },
-        ]
-    }
+pub(super) fn liveness_properties() -> Vec<LeadsTo<CommitSpec>> {
+    vec![
+        LeadsTo {
+            name: FORGETS,
+            from: has_pending_coordinator,
+            to: |world| !has_pending_coordinator(world),
+            allowed_forever: is_fault_free,
+        },
+        LeadsTo {
+            name: RELEASES,
+            from: has_pending_participant,
+            to: |world| !has_pending_participant(world),
+            allowed_forever: is_fault_free,
+        },
+    ]
+}
 
-    /// Applications eventually carry out their instructions (weak fairness). A timer that stays set
-    /// eventually fires, even if the limit on messages in flight keeps disabling it in between (strong
-    /// fairness).
-    fn fairness(&self, action: &ActionOf<Self>) -> Fairness {
-        match action {
-            Action::Request(_, Either::Right(participant::Request::Done { .. }), _) => Fairness::Weak,
-            Action::Fire(..) => Fairness::Strong,
-            other => Fairness::default_for(other),
-        }
+/// Applications eventually carry out their instructions (weak fairness). A timer that stays set
+/// eventually fires, even if the limit on messages in flight keeps disabling it in between (strong
+/// fairness).
+pub(super) fn fairness(action: &ActionOf<CommitSpec>) -> Fairness {
+    match action {
+        Action::Request(_, Either::Right(participant::Request::Done { .. }), _) => Fairness::Weak,
+        Action::Fire(..) => Fairness::Strong,
+        other => Fairness::default_for(other),
     }
 }
 

@@ -6,58 +6,56 @@ use quorate::either::{Either, Notice};
 use quorate::machine::RecordOf;
 
 use super::{CommitSpec, Coordinator, Message, Node, Participant, Work};
-use quorate_check::spec::{NoticeOf, PhaseLabel, Rendering, Shown};
+use quorate_check::spec::{NoticeOf, PhaseLabel, Shown};
 
-impl Rendering<Self> for CommitSpec {
-    fn show(&self, shown: &Shown<'_, Self>) -> String {
-        match shown {
-            Shown::Message(said) => message(said),
-            Shown::Timer(Either::Left(timer)) => format!("{timer:?}").to_lowercase(),
-            Shown::Timer(Either::Right(timer)) => format!("{timer:?}").to_lowercase(),
-            Shown::Request(Either::Left(asked)) => coordinator_request(asked),
-            Shown::Request(Either::Right(asked)) => participant_request(asked),
-            Shown::Record(written) => record(written),
-            Shown::Notice(told) => notice(told),
-            other @ Shown::Entry(_) => other.debug(),
+pub(super) fn show(shown: &Shown<'_, CommitSpec>) -> String {
+    match shown {
+        Shown::Message(said) => message(said),
+        Shown::Timer(Either::Left(timer)) => format!("{timer:?}").to_lowercase(),
+        Shown::Timer(Either::Right(timer)) => format!("{timer:?}").to_lowercase(),
+        Shown::Request(Either::Left(asked)) => coordinator_request(asked),
+        Shown::Request(Either::Right(asked)) => participant_request(asked),
+        Shown::Record(written) => record(written),
+        Shown::Notice(told) => notice(told),
+        other @ Shown::Entry(_) => other.debug(),
+    }
+}
+
+pub(super) fn summary(machine: &Node) -> String {
+    let told = match machine {
+        Either::Left(coordinator) => coordinator_phases(coordinator),
+        Either::Right(participant) => participant_phases(participant),
+    };
+    if told.is_empty() { "nothing".to_owned() } else { told.join(", ") }
+}
+
+/// The phase of the earliest transaction that has not finished.
+pub(super) fn phase_label(machine: &Node) -> Option<PhaseLabel> {
+    let (label, hue) = match machine {
+        Either::Left(coordinator) => {
+            let (tx, phase) = coordinator.transactions().next()?;
+            let (said, hue) = match phase {
+                coordinator::Phase::OnePhase => ("left to one", 55),
+                coordinator::Phase::Collecting => ("collecting", 215),
+                coordinator::Phase::Decided(Outcome::Commit) => ("commit", 145),
+                coordinator::Phase::Decided(Outcome::Abort) => ("abort", 0),
+            };
+            (format!("{} {said}", name(tx)), hue)
         }
-    }
-
-    fn summary(&self, machine: &Node) -> String {
-        let told = match machine {
-            Either::Left(coordinator) => coordinator_phases(coordinator),
-            Either::Right(participant) => participant_phases(participant),
-        };
-        if told.is_empty() { "nothing".to_owned() } else { told.join(", ") }
-    }
-
-    /// The phase of the earliest transaction that has not finished.
-    fn phase_label(&self, machine: &Node) -> Option<PhaseLabel> {
-        let (label, hue) = match machine {
-            Either::Left(coordinator) => {
-                let (tx, phase) = coordinator.transactions().next()?;
-                let (said, hue) = match phase {
-                    coordinator::Phase::OnePhase => ("left to one", 55),
-                    coordinator::Phase::Collecting => ("collecting", 215),
-                    coordinator::Phase::Decided(Outcome::Commit) => ("commit", 145),
-                    coordinator::Phase::Decided(Outcome::Abort) => ("abort", 0),
-                };
-                (format!("{} {said}", name(tx)), hue)
-            }
-            Either::Right(participant) => {
-                let open = |phase: &participant::Phase| !matches!(phase, participant::Phase::Finished(_));
-                let (tx, phase) = participant.transactions().find(|(_, phase)| open(phase))?;
-                let (said, hue) = match phase {
-                    participant::Phase::Preparing => ("asked", 215),
-                    participant::Phase::InDoubt { .. } => ("in doubt", 30),
-                    participant::Phase::Decided(Outcome::Commit) => ("commit", 145),
-                    participant::Phase::Decided(Outcome::Abort) => ("abort", 0),
-                    participant::Phase::Finished(_) | participant::Phase::Forgotten => return None,
-                };
-                (format!("{} {said}", name(tx)), hue)
-            }
-        };
-        Some(PhaseLabel { label, hue })
-    }
+        Either::Right(participant) => {
+            let open = |phase: &participant::Phase| !matches!(phase, participant::Phase::Finished(_));
+            let (tx, phase) = participant.transactions().find(|(_, phase)| open(phase))?;
+            let (said, hue) = match phase {
+                participant::Phase::Preparing => ("asked", 215),
+                participant::Phase::InDoubt { .. } => ("in doubt", 30),
+                participant::Phase::Decided(Outcome::Commit) => ("commit", 145),
+                participant::Phase::Decided(Outcome::Abort) => ("abort", 0),
+                participant::Phase::Finished(_) | participant::Phase::Forgotten => return None,
+            };
+            (format!("{} {said}", name(tx)), hue)
+        }
+    };
+    Some(PhaseLabel { label, hue })
 }
 
 fn message(message: &Message) -> String {

@@ -27,9 +27,7 @@ use crate::staged::{Act, Staged};
 use crate::waivers;
 use quorate_check::check::{Protocol, by_level};
 use quorate_check::node::ImageOf;
-use quorate_check::spec::{
-    Environment, Event, Extensions, Observation, Property, Spec, TimerOf, Waiver, ensure,
-};
+use quorate_check::spec::{Event, Observation, Property, Spec, TimerOf, Waiver, ensure};
 use quorate_check::world::{Limits, World};
 
 const ME: NodeId = NodeId(0);
@@ -412,12 +410,6 @@ impl Spec for ResourcesSpec {
         waivers::COMMON
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for ResourcesSpec {
     /// Only the vote timeout may fire. Local messages are never lost, so nothing needs retransmitting, and
     /// ticks are modelled as `Step::Tick` so that their number can be bounded.
     fn can_expire(&self, _: NodeId, timer: &TimerOf<Self>) -> bool {

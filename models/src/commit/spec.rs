@@ -8,15 +8,21 @@ use quorate::either::{Either, Notice};
 use quorate::id::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::{Coordinator, History, Message, Node, Participant, application, observe, properties, ways_out};
+use super::coverage;
+use super::liveness;
+use super::{
+    Coordinator, History, Message, Node, Participant, application, observe, properties, render, ways_out,
+};
 use crate::{refinement, waivers};
 use quorate_check::check::Bounds;
+use quorate_check::coverage::Vocabulary;
 use quorate_check::hash::fingerprint;
+use quorate_check::liveness::{Fairness, LeadsTo};
 use quorate_check::node::{Frozen, ImageOf};
 use quorate_check::spec::{
-    Environment, Extensions, NoticeOf, Observation, Property, ReductionClaims, RequestOf, Spec, Waiver,
+    Event, NoticeOf, Observation, PhaseLabel, Property, RequestOf, Shown, Spec, Waiver,
 };
-use quorate_check::world::World;
+use quorate_check::world::{ActionOf, World};
 
 /// The cluster under check.
 const CLUSTER: ClusterId = ClusterId(1);
@@ -208,19 +214,47 @@ impl Spec for CommitSpec {
         waivers::BURSTY
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, reductions: self, rendering: self, coverage: self, liveness: self }
+    fn vocabulary(&self) -> Vocabulary {
+        coverage::vocabulary()
     }
-}
 
-impl Environment<Self> for CommitSpec {
+    fn phase(&self, machine: &Self::Machine) -> &'static str {
+        coverage::phase(machine)
+    }
+
+    fn input(&self, before: &Self::Machine, event: &Event<'_, Self>) -> &'static str {
+        coverage::input(before, event)
+    }
+
+    fn outcome(&self, notice: &NoticeOf<Self>) -> Option<&'static str> {
+        coverage::outcome(notice)
+    }
+
+    fn liveness_properties(&self) -> Vec<LeadsTo<Self>> {
+        liveness::liveness_properties()
+    }
+
+    fn fairness(&self, action: &ActionOf<Self>) -> Fairness {
+        liveness::fairness(action)
+    }
+
+    fn show(&self, shown: &Shown<'_, Self>) -> String {
+        render::show(shown)
+    }
+
+    fn summary(&self, machine: &Self::Machine) -> String {
+        render::summary(machine)
+    }
+
+    fn phase_label(&self, machine: &Self::Machine) -> Option<PhaseLabel> {
+        render::phase_label(machine)
+    }
+
     fn bounds(&self) -> Bounds {
         let (planned, resolved) = (self.planned.len() as u64, self.resolutions as u64);
         Bounds::from([("transactions", Some(planned)), ("resolved", Some(resolved))])
     }
-}
 
-impl ReductionClaims<Self> for CommitSpec {
     /// Participants are interchangeable if each takes part in every transaction. The coordinator is not one of them.
     fn is_symmetric(&self) -> bool {
         let participants = self.nodes().saturating_sub(usize::try_from(self.coordinators).unwrap_or(0));

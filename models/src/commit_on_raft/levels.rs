@@ -15,10 +15,7 @@ use quorate::raft;
 
 use quorate_check::check::{Bounds, Level, by_level};
 use quorate_check::node::ImageOf;
-use quorate_check::spec::{
-    Environment, Event, Extensions, InitialState, Observation, Property, ReductionClaims, Spec, Waiver,
-    ensure,
-};
+use quorate_check::spec::{Event, InitialState, Observation, Property, Spec, Waiver, ensure};
 use quorate_check::world::{Limits, World};
 
 use crate::waivers;
@@ -202,12 +199,6 @@ impl Spec for LevelsSpec {
         waivers::ON_RAFT
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, reductions: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for LevelsSpec {
     /// Begins with replicas that have registered with each other.
     fn initial_states(&self) -> Vec<InitialState<Self>> {
         let disks = vec![(registered_disk(NodeId(0)), 0), (registered_disk(NodeId(1)), 0)];
@@ -224,9 +215,7 @@ impl Environment<Self> for LevelsSpec {
     fn bounds(&self) -> Bounds {
         Bounds::from([("terms", Some(MAX_TERM)), ("entries", Some(self.max_entries))])
     }
-}
 
-impl ReductionClaims<Self> for LevelsSpec {
     fn faults_are_invisible(&self) -> bool {
         true
     }

@@ -11,10 +11,7 @@ use super::levels::{Stamper, raft_member, registered_disk};
 use crate::waivers;
 use quorate_check::check::{Bounds, Level, by_level};
 use quorate_check::node::ImageOf;
-use quorate_check::spec::{
-    Environment, Event, Extensions, InitialState, Observation, Property, ReductionClaims, Spec, Waiver,
-    ensure,
-};
+use quorate_check::spec::{Event, InitialState, Observation, Property, Spec, Waiver, ensure};
 use quorate_check::world::{Limits, World};
 
 /// A replica that still leads does not report `Retired` before it has answered the requests that it accepted.
@@ -125,12 +122,6 @@ impl Spec for RetirementSpec {
         waivers::ON_RAFT
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, reductions: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for RetirementSpec {
     fn initial_states(&self) -> Vec<InitialState<Self>> {
         let disks = vec![(registered_disk(NodeId(0)), 0), (registered_disk(NodeId(1)), 0)];
         vec![InitialState { disks, ..InitialState::default() }]
@@ -143,9 +134,7 @@ impl Environment<Self> for RetirementSpec {
     fn bounds(&self) -> Bounds {
         Bounds::from([("terms", Some(self.max_term))])
     }
-}
 
-impl ReductionClaims<Self> for RetirementSpec {
     /// The checker may treat a step that sends nothing and its fsync as one action, because each property is
     /// about a single replica.
     fn flushes_atomically(&self) -> bool {

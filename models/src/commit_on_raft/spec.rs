@@ -17,8 +17,7 @@ use quorate_check::check::Bounds;
 use quorate_check::hash::fingerprint;
 use quorate_check::node::{Frozen, ImageOf};
 use quorate_check::spec::{
-    Environment, Extensions, InitialState, Observation, PhaseLabel, Property, ReductionClaims, Rendering,
-    RequestOf, Spec, TimerOf, Waiver,
+    InitialState, Observation, PhaseLabel, Property, RequestOf, Spec, TimerOf, Waiver,
 };
 use quorate_check::world::{Action, ActionOf, World};
 
@@ -216,12 +215,6 @@ impl Spec for CommitOnRaftSpec {
         waivers::ON_RAFT
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, reductions: self, rendering: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for CommitOnRaftSpec {
     /// The replicas start on disks on which they have already recorded each other's stores, so the search
     /// skips that registration.
     fn initial_states(&self) -> Vec<InitialState<Self>> {
@@ -298,9 +291,7 @@ impl Environment<Self> for CommitOnRaftSpec {
         let transactions = ("transactions", Some(u64::from(self.transactions)));
         Bounds::from([("terms", Some(self.max_term)), ("entries", Some(self.max_entries)), transactions])
     }
-}
 
-impl ReductionClaims<Self> for CommitOnRaftSpec {
     /// Replicas are interchangeable, and so are participants. That includes the first leader, which differs
     /// from the others only in its state.
     fn is_symmetric(&self) -> bool {
@@ -353,9 +344,7 @@ impl ReductionClaims<Self> for CommitOnRaftSpec {
     fn flushes_atomically(&self) -> bool {
         true
     }
-}
 
-impl Rendering<Self> for CommitOnRaftSpec {
     fn phase_label(&self, machine: &Node) -> Option<PhaseLabel> {
         let replica = machine.left()?.node();
         let term = replica.raft().term();

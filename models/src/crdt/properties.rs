@@ -15,7 +15,7 @@ use super::releases::in_older_form;
 use super::spec::{CrdtSpec, Replica, last_epoch};
 use super::{Op, Store};
 use quorate_check::liveness::{Fairness, LeadsTo};
-use quorate_check::spec::{Event, Liveness, Observation, Property, Spec, ensure};
+use quorate_check::spec::{Event, Observation, Property, Spec, ensure};
 use quorate_check::world::{Action, ActionOf, World};
 
 /// A replica's state equals the join of the changes whose events it has. Neither their order nor their route
@@ -384,27 +384,25 @@ fn are_equal(world: &World<CrdtSpec>) -> bool {
     states.all(|state| Some(state) == first)
 }
 
-impl Liveness<Self> for CrdtSpec {
-    /// Timers and messages that a node sends to itself are strongly fair. The bound on messages in flight can
-    /// disable the sync timer again and again, and under weak fairness it might then never fire.
-    fn fairness(&self, action: &ActionOf<Self>) -> Fairness {
-        match action {
-            Action::Fire(..) | Action::Inbox(..) => Fairness::Strong,
-            other => Fairness::default_for(other),
-        }
+/// Timers and messages that a node sends to itself are strongly fair. The bound on messages in flight can
+/// disable the sync timer again and again, and under weak fairness it might then never fire.
+pub(super) fn fairness(action: &ActionOf<CrdtSpec>) -> Fairness {
+    match action {
+        Action::Fire(..) | Action::Inbox(..) => Fairness::Strong,
+        other => Fairness::default_for(other),
     }
+}
 
-    fn leads_to(&self) -> Vec<LeadsTo<Self>> {
-        let allowed_forever =
-            |action: &ActionOf<Self>| !matches!(action, Action::Crash(..) | Action::Request(..));
-        if self.cut_off.is_some() {
-            return vec![LeadsTo {
-                name: DETOUR,
-                from: |world| !ends_agree(world),
-                to: ends_agree,
-                allowed_forever,
-            }];
-        }
-        vec![LeadsTo { name: CONVERGES, from: |world| !is_silent(world), to: is_silent, allowed_forever }]
+pub(super) fn liveness_properties(spec: &CrdtSpec) -> Vec<LeadsTo<CrdtSpec>> {
+    let allowed_forever =
+        |action: &ActionOf<CrdtSpec>| !matches!(action, Action::Crash(..) | Action::Request(..));
+    if spec.cut_off.is_some() {
+        return vec![LeadsTo {
+            name: DETOUR,
+            from: |world| !ends_agree(world),
+            to: ends_agree,
+            allowed_forever,
+        }];
     }
+    vec![LeadsTo { name: CONVERGES, from: |world| !is_silent(world), to: is_silent, allowed_forever }]
 }

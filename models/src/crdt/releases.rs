@@ -9,7 +9,7 @@ use quorate::machine::{Capabilities, Codec, Context, Effect, EffectOf, InputOf, 
 use quorate::time::Time;
 use quorate_check::liveness::{Fairness, LeadsTo};
 use quorate_check::node::ImageOf;
-use quorate_check::spec::{Environment, Extensions, InitialState, Liveness, Property, Spec, Waiver};
+use quorate_check::spec::{InitialState, Property, Spec, Waiver};
 use quorate_check::world::{Action, ActionOf, World};
 use serde::{Deserialize, Serialize};
 
@@ -150,12 +150,6 @@ impl Spec for MixedSpec {
         self.0.waivers()
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, liveness: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for MixedSpec {
     fn initial_states(&self) -> Vec<InitialState<Self>> {
         let states = self.0.initial_states().into_iter();
         states.map(|initial| InitialState { disks: initial.disks, history: () }).collect()
@@ -168,9 +162,7 @@ impl Environment<Self> for MixedSpec {
         let expiry = offered.iter().find(|action| matches!(action, Action::Fire(..)));
         delivery.or(expiry.filter(|_| world.in_flight() == 0)).cloned()
     }
-}
 
-impl Liveness<Self> for MixedSpec {
     fn fairness(&self, action: &ActionOf<Self>) -> Fairness {
         match action {
             Action::Fire(..) | Action::Inbox(..) => Fairness::Strong,
@@ -178,7 +170,7 @@ impl Liveness<Self> for MixedSpec {
         }
     }
 
-    fn leads_to(&self) -> Vec<LeadsTo<Self>> {
+    fn liveness_properties(&self) -> Vec<LeadsTo<Self>> {
         let allowed_forever =
             |action: &ActionOf<Self>| !matches!(action, Action::Crash(..) | Action::Request(..));
         vec![LeadsTo { name: CONVERGES, from: |world| !is_silent(world), to: is_silent, allowed_forever }]

@@ -16,11 +16,10 @@ use serde_json::{Value, from_value, json};
 use super::properties::{self, History};
 use super::{Op, Store};
 use crate::waivers;
+use quorate_check::liveness::{Fairness, LeadsTo};
 use quorate_check::node::ImageOf;
 use quorate_check::simulate::to_usize;
-use quorate_check::spec::{
-    Environment, Extensions, InitialState, Observation, Property, ReductionClaims, Rendering, Spec, Waiver,
-};
+use quorate_check::spec::{InitialState, Observation, Property, Spec, Waiver};
 use quorate_check::world::{Action, ActionOf, FoundState, Mistake, World};
 
 pub(super) type Replica = AntiEntropy<Store>;
@@ -216,18 +215,14 @@ impl Spec for CrdtSpec {
         waivers::CRDT
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions {
-            environment: self,
-            reductions: self,
-            rendering: self,
-            liveness: self,
-            ..Extensions::default()
-        }
+    fn fairness(&self, action: &ActionOf<Self>) -> Fairness {
+        properties::fairness(action)
     }
-}
 
-impl Environment<Self> for CrdtSpec {
+    fn liveness_properties(&self) -> Vec<LeadsTo<Self>> {
+        properties::liveness_properties(self)
+    }
+
     /// A codec makes long messages travel in chunks. Provide one only with flow control, which chunks need,
     /// and without garbage collection, whose properties must inspect whole messages.
     fn codec(&self) -> Option<Codec<Message<Store>>> {
@@ -310,9 +305,7 @@ impl Environment<Self> for CrdtSpec {
         };
         Some(FoundState::from_disk(self, node, found, applied))
     }
-}
 
-impl ReductionClaims<Self> for CrdtSpec {
     /// Replicas are interchangeable only if none has a special role. The lowest id collects garbage and is
     /// the root of the relay tree. The first node made the changes in `past`, which may also make digests
     /// short, and hashes cannot be renamed.
@@ -330,9 +323,7 @@ impl ReductionClaims<Self> for CrdtSpec {
     fn faults_are_invisible(&self) -> bool {
         true
     }
-}
 
-impl Rendering<Self> for CrdtSpec {
     fn summary(&self, machine: &Replica) -> String {
         let sync = if machine.is_in_sync() { "" } else { ", syncs" };
         format!("{:?}{sync}", machine.state().view())

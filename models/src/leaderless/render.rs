@@ -5,33 +5,31 @@ use quorate::leaderless::{Body, Cell, Entry, Tag, Version};
 
 use super::LeaderlessSpec;
 use super::spec::Node;
-use quorate_check::spec::{Rendering, Shown};
+use quorate_check::spec::Shown;
 
-impl Rendering<Self> for LeaderlessSpec {
-    fn summary(&self, node: &Node) -> String {
-        format!("{:?}", node.status())
-    }
+pub(super) fn summary(node: &Node) -> String {
+    format!("{:?}", node.status())
+}
 
-    fn show(&self, shown: &Shown<'_, Self>) -> String {
-        match shown {
-            Shown::Message(message) => match &message.body {
-                Body::ReadTag { key, .. } => format!("ReadTag k{key}"),
-                Body::Tag { tag: found, .. } => format!("Tag {}", tag(found)),
-                Body::Read { key, .. } => format!("Read k{key}"),
-                Body::Value { key, version, .. } => format!("Value {}", register(*key, version)),
-                Body::Write { key, version, .. } => format!("Write {}", register(*key, version)),
-                Body::Written { .. } => "Written".to_owned(),
-                Body::Join { replaces, .. } => format!("Join as {}, replacing {replaces:?}", message.store),
-                Body::Known { registered, .. } => format!("Known as {registered:?}"),
-                Body::Chunk { entries: all, .. } => format!("Chunk [{}]", entries(all)),
-                other => format!("{other:?}"),
-            },
-            Shown::Record(Record::Append { entries: all, .. }) => entries(all),
-            Shown::Record(Record::Put { value: Cell::Membership(it), .. }) => {
-                format!("{} {:?}, run {}, knows {:?}", it.store, it.standing, it.run, it.stores)
-            }
-            _ => shown.debug(),
+pub(super) fn show(shown: &Shown<'_, LeaderlessSpec>) -> String {
+    match shown {
+        Shown::Message(message) => match &message.body {
+            Body::ReadTag { key, .. } => format!("ReadTag k{key}"),
+            Body::Tag { tag: found, .. } => format!("Tag {}", tag(found)),
+            Body::Read { key, .. } => format!("Read k{key}"),
+            Body::Value { key, version, .. } => format!("Value {}", register(*key, version)),
+            Body::Write { key, version, .. } => format!("Write {}", register(*key, version)),
+            Body::Written { .. } => "Written".to_owned(),
+            Body::Join { replaces, .. } => format!("Join as {}, replacing {replaces:?}", message.store),
+            Body::Known { registered, .. } => format!("Known as {registered:?}"),
+            Body::Chunk { entries: all, .. } => format!("Chunk [{}]", entries(all)),
+            other => format!("{other:?}"),
+        },
+        Shown::Record(Record::Append { entries: all, .. }) => entries(all),
+        Shown::Record(Record::Put { value: Cell::Membership(it), .. }) => {
+            format!("{} {:?}, run {}, knows {:?}", it.store, it.standing, it.run, it.stores)
         }
+        _ => shown.debug(),
     }
 }
 

@@ -11,12 +11,11 @@ use quorate::leaderless::{
 use serde::{Deserialize, Serialize};
 
 use super::properties::{self, History};
+use super::render;
 use crate::waivers;
 use quorate_check::check::Bounds;
 use quorate_check::node::{Frozen, ImageOf};
-use quorate_check::spec::{
-    Environment, Extensions, InitialState, Observation, Property, ReductionClaims, Spec, Waiver,
-};
+use quorate_check::spec::{InitialState, Observation, Property, Shown, Spec, Waiver};
 use quorate_check::world::{Action, ActionOf, FoundState, Mistake, World, disk_of};
 
 pub(super) type Node = Registers<u8, u64>;
@@ -184,12 +183,14 @@ impl Spec for LeaderlessSpec {
         waivers::COMMON
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, reductions: self, rendering: self, ..Extensions::default() }
+    fn summary(&self, machine: &Self::Machine) -> String {
+        render::summary(machine)
     }
-}
 
-impl Environment<Self> for LeaderlessSpec {
+    fn show(&self, shown: &Shown<'_, Self>) -> String {
+        render::show(shown)
+    }
+
     fn initial_states(&self) -> Vec<InitialState<Self>> {
         let founders = self.config.quorums.members.iter().filter(|_| self.is_founded);
         let disks = founders.map(|node| (self.disk(*node, StoreId(node.0), Standing::Counting), 0)).collect();
@@ -240,9 +241,7 @@ impl Environment<Self> for LeaderlessSpec {
     fn can_expire(&self, _: NodeId, _: &Timer) -> bool {
         self.retries
     }
-}
 
-impl ReductionClaims<Self> for LeaderlessSpec {
     /// These replies follow their requests, so an operation that is not open has ended. The answer to a probe
     /// belongs to no operation, and may cause a retransmission.
     fn is_without_effect(&self, receiver: &Frozen<Self>, _: NodeId, message: &Message<u8, u64>) -> bool {

@@ -11,7 +11,6 @@ use quorate::either::Either;
 use super::spec::as_leader;
 use super::{PaxosCommitSpec, Site};
 use quorate_check::liveness::{Fairness, LeadsTo};
-use quorate_check::spec::Liveness;
 use quorate_check::world::{Action, ActionOf, World};
 
 /// How many ballots each leader begins in a liveness world, beyond ballot 0.
@@ -21,22 +20,20 @@ pub(super) const BALLOTS: u64 = 2;
 /// tracks, or begins its last allowed ballot.
 pub const DECIDES: &str = "a leader eventually finishes every transaction, unless ballots compete forever";
 
-impl Liveness<Self> for PaxosCommitSpec {
-    fn leads_to(&self) -> Vec<LeadsTo<Self>> {
-        let to = |world: &World<PaxosCommitSpec>| !is_undecided(world) || has_started_last_ballot(world);
-        vec![LeadsTo { name: DECIDES, from: is_undecided, to, allowed_forever: is_fault_free }]
-    }
+pub(super) fn liveness_properties() -> Vec<LeadsTo<PaxosCommitSpec>> {
+    let to = |world: &World<PaxosCommitSpec>| !is_undecided(world) || has_started_last_ballot(world);
+    vec![LeadsTo { name: DECIDES, from: is_undecided, to, allowed_forever: is_fault_free }]
+}
 
-    /// Applications eventually carry out every outcome. A timer that stays set eventually fires, even if a
-    /// bound of the world disables it from time to time.
-    fn fairness(&self, action: &ActionOf<Self>) -> Fairness {
-        match action {
-            Action::Request(_, Either::Left(Either::Left(participant::Request::Done { .. })), _) => {
-                Fairness::Weak
-            }
-            Action::Fire(..) => Fairness::Strong,
-            other => Fairness::default_for(other),
+/// Applications eventually carry out every outcome. A timer that stays set eventually fires, even if a
+/// bound of the world disables it from time to time.
+pub(super) fn fairness(action: &ActionOf<PaxosCommitSpec>) -> Fairness {
+    match action {
+        Action::Request(_, Either::Left(Either::Left(participant::Request::Done { .. })), _) => {
+            Fairness::Weak
         }
+        Action::Fire(..) => Fairness::Strong,
+        other => Fairness::default_for(other),
     }
 }
 

@@ -11,16 +11,15 @@ use quorate::either::Either;
 use quorate::id::{ClusterId, NodeId, RequestId};
 use serde::{Deserialize, Serialize};
 
+use super::liveness;
 use super::{History, Site, properties};
 use crate::{refinement, waivers};
 use quorate_check::check::Bounds;
 use quorate_check::hash::fingerprint;
+use quorate_check::liveness::{Fairness, LeadsTo};
 use quorate_check::node::{Frozen, ImageOf};
-use quorate_check::spec::{
-    Environment, Extensions, MessageOf, Observation, PhaseLabel, Property, ReductionClaims, Rendering,
-    RequestOf, Spec, Waiver,
-};
-use quorate_check::world::World;
+use quorate_check::spec::{MessageOf, Observation, PhaseLabel, Property, RequestOf, Spec, Waiver};
+use quorate_check::world::{ActionOf, World};
 
 const CLUSTER: ClusterId = ClusterId(1);
 
@@ -201,18 +200,14 @@ impl Spec for PaxosCommitSpec {
         waivers::STARTED
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions {
-            environment: self,
-            reductions: self,
-            rendering: self,
-            liveness: self,
-            ..Extensions::default()
-        }
+    fn liveness_properties(&self) -> Vec<LeadsTo<Self>> {
+        liveness::liveness_properties()
     }
-}
 
-impl Environment<Self> for PaxosCommitSpec {
+    fn fairness(&self, action: &ActionOf<Self>) -> Fairness {
+        liveness::fairness(action)
+    }
+
     fn exceeded_bound(&self, machine: &Site) -> Option<&'static str> {
         if let Some(leader) = as_leader(machine) {
             let rank = self.config.leaders.iter().position(|id| *id == leader.id());
@@ -263,9 +258,7 @@ impl Environment<Self> for PaxosCommitSpec {
     fn makes_choices(&self) -> bool {
         self.config.leaders.len() > 2
     }
-}
 
-impl ReductionClaims<Self> for PaxosCommitSpec {
     /// A correct receiver ignores these messages, now and after any crash: messages of old ballots, and
     /// messages about a transaction that is decided or finished on its disk. If `lingers` is set, we keep all
     /// messages to working acceptors, because any message resets the idle flag that decides when an acceptor
@@ -371,9 +364,7 @@ impl ReductionClaims<Self> for PaxosCommitSpec {
             _ => 0,
         }
     }
-}
 
-impl Rendering<Self> for PaxosCommitSpec {
     fn summary(&self, machine: &Site) -> String {
         match machine {
             Either::Left(Either::Left(manager)) => {

@@ -10,7 +10,7 @@ use quorate::machine::Never;
 use quorate::resilience::Backoff;
 use quorate::resilience::retry::{Call, Class, Config, End, Next, Report};
 use quorate::time::Time;
-use quorate_check::spec::{Environment, Event, Extensions, Observation, Property, Spec, Waiver, ensure};
+use quorate_check::spec::{Event, Observation, Property, Spec, Waiver, ensure};
 use quorate_check::world::World;
 
 use super::TICK;
@@ -146,12 +146,6 @@ impl Spec for CallSpec {
         waivers::COMMON
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for CallSpec {
     fn makes_choices(&self) -> bool {
         true
     }

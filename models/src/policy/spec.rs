@@ -16,9 +16,7 @@ use quorate_check::check::Bounds;
 use quorate_check::coverage::{START, UNLISTED, Vocabulary};
 use quorate_check::labels;
 use quorate_check::node::Node;
-use quorate_check::spec::{
-    CoverageClasses, Environment, Event, Extensions, Observation, Property, ReductionClaims, Spec, Waiver,
-};
+use quorate_check::spec::{Event, Observation, Property, Spec, Waiver};
 use quorate_check::world::World;
 use serde::{Deserialize, Serialize};
 
@@ -113,12 +111,6 @@ impl Spec for PolicySpec {
         waivers::COMMON
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, reductions: self, coverage: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for PolicySpec {
     fn bounds(&self) -> Bounds {
         Bounds::from([
             ("callers", Some(self.callers as u64)),
@@ -131,9 +123,7 @@ impl Environment<Self> for PolicySpec {
     fn ticks(&self) -> &[i64] {
         &[1, -1]
     }
-}
 
-impl ReductionClaims<Self> for PolicySpec {
     fn faults_are_invisible(&self) -> bool {
         true
     }
@@ -148,13 +138,7 @@ impl ReductionClaims<Self> for PolicySpec {
         next.now = Time(Breaker::CANONICAL_NOW.0.wrapping_add_signed(ahead));
         Some((next, history.canonicalize(&node.machine)))
     }
-}
 
-const FREE: &str = "no call waits";
-const QUEUED: &str = "calls wait";
-const TIMER: &str = "a timer";
-
-impl CoverageClasses<Self> for PolicySpec {
     fn vocabulary(&self) -> Vocabulary {
         Vocabulary {
             phases: &[&[FREE, QUEUED]],
@@ -181,6 +165,10 @@ impl CoverageClasses<Self> for PolicySpec {
         outcome(notice).or(Some(UNLISTED))
     }
 }
+
+const FREE: &str = "no call waits";
+const QUEUED: &str = "calls wait";
+const TIMER: &str = "a timer";
 
 labels! {
     REQUESTS = fn request(request: &Request) {

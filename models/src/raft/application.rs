@@ -21,7 +21,7 @@ use quorate_check::world::World;
 /// The worlds of Raft are reduced, which is sound only if the application follows these rules:
 /// - Neither commands nor replicas name nodes, and all nodes are treated alike.
 /// - Nothing here depends on messages in flight or on budgets spent, other than the number of requests
-///   ([`ReductionClaims::faults_are_invisible`](quorate_check::spec::ReductionClaims::faults_are_invisible)).
+///   ([`Spec::faults_are_invisible`](quorate_check::spec::Spec::faults_are_invisible)).
 pub trait Application: Clone + Debug + Send + Sync + 'static {
     /// The commands that are replicated.
     type Command: Payload + Value + Ord + Data;

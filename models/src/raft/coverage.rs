@@ -8,7 +8,7 @@ use quorate::raft::{Message, Notice, Outcome, Refusal, Rejection, Request, Role,
 use super::{Application, HistoryOf, RaftOf, RaftSpec};
 use quorate_check::coverage::{CRASHED, FLUSHED, LOADED, Labels, START, START_REFUSED, UNLISTED, Vocabulary};
 use quorate_check::labels;
-use quorate_check::spec::{CoverageClasses, Event, Observation};
+use quorate_check::spec::{Event, Observation};
 
 const NEW: &str = "new";
 const FOLLOWER: &str = "follower";
@@ -143,45 +143,41 @@ const VOCABULARY: Vocabulary = Vocabulary {
     ],
 };
 
-impl<A: Application> CoverageClasses<Self> for RaftSpec<A> {
-    fn vocabulary(&self) -> Vocabulary {
-        VOCABULARY
-    }
+pub(super) fn vocabulary() -> Vocabulary {
+    VOCABULARY
+}
 
-    fn phase(&self, raft: &RaftOf<A>) -> &'static str {
-        match raft.role() {
-            Role::Registering { .. } => NEW,
-            Role::Follower { .. } => FOLLOWER,
-            Role::PreCandidate { .. } => PRE_CANDIDATE,
-            Role::Candidate { .. } => CANDIDATE,
-            Role::Leader(_) => LEADER,
-            _ => UNLISTED,
-        }
+pub(super) fn phase<A: Application>(raft: &RaftOf<A>) -> &'static str {
+    match raft.role() {
+        Role::Registering { .. } => NEW,
+        Role::Follower { .. } => FOLLOWER,
+        Role::PreCandidate { .. } => PRE_CANDIDATE,
+        Role::Candidate { .. } => CANDIDATE,
+        Role::Leader(_) => LEADER,
+        _ => UNLISTED,
     }
+}
 
-    fn input(&self, before: &RaftOf<A>, event: &Event<'_, Self>) -> &'static str {
-        match event {
-            Event::Expired(Timer::Election) => ELECTION,
-            Event::Expired(Timer::Heartbeat) => HEARTBEAT,
-            Event::Expired(Timer::Probe) => PROBE,
-            Event::Expired(Timer::Read) => READ_TIMEOUT,
-            Event::Expired(Timer::Transfer) => TRANSFER_TIMEOUT,
-            Event::Requested(Request::Read { .. }) => READ,
-            Event::Requested(Request::TransferLeadership { .. }) => TRANSFER,
-            Event::Requested(Request::Propose { .. }) => PROPOSE,
-            Event::Requested(Request::SaveSnapshot { .. }) => SAVE,
-            Event::Requested(Request::ChangeMembers { .. }) => CHANGE,
-            Event::Requested(_) => RESTORE,
-            Event::Received { message, .. } => {
-                received(before.term(), message).unwrap_or_else(|| event.name())
-            }
-            other => other.name(),
-        }
+pub(super) fn input<A: Application>(before: &RaftOf<A>, event: &Event<'_, RaftSpec<A>>) -> &'static str {
+    match event {
+        Event::Expired(Timer::Election) => ELECTION,
+        Event::Expired(Timer::Heartbeat) => HEARTBEAT,
+        Event::Expired(Timer::Probe) => PROBE,
+        Event::Expired(Timer::Read) => READ_TIMEOUT,
+        Event::Expired(Timer::Transfer) => TRANSFER_TIMEOUT,
+        Event::Requested(Request::Read { .. }) => READ,
+        Event::Requested(Request::TransferLeadership { .. }) => TRANSFER,
+        Event::Requested(Request::Propose { .. }) => PROPOSE,
+        Event::Requested(Request::SaveSnapshot { .. }) => SAVE,
+        Event::Requested(Request::ChangeMembers { .. }) => CHANGE,
+        Event::Requested(_) => RESTORE,
+        Event::Received { message, .. } => received(before.term(), message).unwrap_or_else(|| event.name()),
+        other => other.name(),
     }
+}
 
-    fn outcome(&self, notice: &Notice<A::Command>) -> Option<&'static str> {
-        outcome(notice).or(Some(UNLISTED))
-    }
+pub(super) fn outcome<A: Application>(notice: &Notice<A::Command>) -> Option<&'static str> {
+    listed_outcome(notice).or(Some(UNLISTED))
 }
 
 fn received<C>(mine: Term, message: &Message<C>) -> Option<&'static str> {
@@ -225,7 +221,7 @@ labels! {
 }
 
 labels! {
-    OUTCOMES = fn outcome<C>(notice: &Notice<C>) {
+    OUTCOMES = fn listed_outcome<C>(notice: &Notice<C>) {
         Notice::Accepted { .. } => "accepted",
         Notice::Committed { .. } => "committed",
         Notice::LeaderChanged { leader: Some(_), .. } => "leader: known",

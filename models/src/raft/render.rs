@@ -9,69 +9,67 @@ use quorate::raft::{
 };
 
 use super::{Application, RaftOf, RaftSpec};
-use quorate_check::spec::{PhaseLabel, Rendering, Shown};
+use quorate_check::spec::{PhaseLabel, Shown};
 
-impl<A: Application> Rendering<Self> for RaftSpec<A> {
-    fn show(&self, shown: &Shown<'_, Self>) -> String {
-        match shown {
-            Shown::Message(said) => message(&self.application, said),
-            Shown::Timer(Timer::Election) => "election".to_owned(),
-            Shown::Timer(Timer::Heartbeat) => "heartbeat".to_owned(),
-            Shown::Timer(Timer::Probe) => "probe".to_owned(),
-            Shown::Timer(Timer::Read) | Shown::Request(Request::Read { .. }) => "read".to_owned(),
-            Shown::Timer(Timer::Transfer) => "transfer".to_owned(),
-            Shown::Request(Request::TransferLeadership { to, .. }) => {
-                format!("transfer the leadership to {to}")
-            }
-            Shown::Request(Request::Propose { commands, .. }) => {
-                format!("propose {}", list(commands.iter().map(|command| self.application.show(command))))
-            }
-            Shown::Request(Request::SaveSnapshot { index, chunk, .. }) => {
-                format!("save chunk {chunk} of a snapshot up to {index}")
-            }
-            Shown::Request(Request::ReadSnapshot { chunk, .. }) => format!("read chunk {chunk}"),
-            Shown::Request(Request::ChangeMembers { changes, .. }) => {
-                format!("change members: {}", list(changes.iter().map(change)))
-            }
-            Shown::Request(Request::Restored { index }) => format!("restored up to {index}"),
-            Shown::Record(written) => record(&self.application, written),
-            Shown::Entry(held) => entry(&self.application, held),
-            Shown::Notice(told) => notice(&self.application, told),
-            other => other.debug(),
+pub(super) fn show<A: Application>(spec: &RaftSpec<A>, shown: &Shown<'_, RaftSpec<A>>) -> String {
+    match shown {
+        Shown::Message(said) => message(&spec.application, said),
+        Shown::Timer(Timer::Election) => "election".to_owned(),
+        Shown::Timer(Timer::Heartbeat) => "heartbeat".to_owned(),
+        Shown::Timer(Timer::Probe) => "probe".to_owned(),
+        Shown::Timer(Timer::Read) | Shown::Request(Request::Read { .. }) => "read".to_owned(),
+        Shown::Timer(Timer::Transfer) => "transfer".to_owned(),
+        Shown::Request(Request::TransferLeadership { to, .. }) => {
+            format!("transfer the leadership to {to}")
         }
+        Shown::Request(Request::Propose { commands, .. }) => {
+            format!("propose {}", list(commands.iter().map(|command| spec.application.show(command))))
+        }
+        Shown::Request(Request::SaveSnapshot { index, chunk, .. }) => {
+            format!("save chunk {chunk} of a snapshot up to {index}")
+        }
+        Shown::Request(Request::ReadSnapshot { chunk, .. }) => format!("read chunk {chunk}"),
+        Shown::Request(Request::ChangeMembers { changes, .. }) => {
+            format!("change members: {}", list(changes.iter().map(change)))
+        }
+        Shown::Request(Request::Restored { index }) => format!("restored up to {index}"),
+        Shown::Record(written) => record(&spec.application, written),
+        Shown::Entry(held) => entry(&spec.application, held),
+        Shown::Notice(told) => notice(&spec.application, told),
+        other => other.debug(),
     }
+}
 
-    fn phase_label(&self, machine: &RaftOf<A>) -> Option<PhaseLabel> {
-        let (role, hue) = match machine.role() {
-            Role::Registering { .. } => ("new", 280),
-            Role::Follower { .. } => ("follower", 215),
-            Role::PreCandidate { .. } => ("pre-candidate", 55),
-            Role::Candidate { .. } => ("candidate", 30),
-            Role::Leader(_) => ("leader", 145),
-            _ => return None,
-        };
-        Some(PhaseLabel { label: format!("{role} {}", machine.term()), hue })
-    }
+pub(super) fn phase_label<A: Application>(machine: &RaftOf<A>) -> Option<PhaseLabel> {
+    let (role, hue) = match machine.role() {
+        Role::Registering { .. } => ("new", 280),
+        Role::Follower { .. } => ("follower", 215),
+        Role::PreCandidate { .. } => ("pre-candidate", 55),
+        Role::Candidate { .. } => ("candidate", 30),
+        Role::Leader(_) => ("leader", 145),
+        _ => return None,
+    };
+    Some(PhaseLabel { label: format!("{role} {}", machine.term()), hue })
+}
 
-    fn summary(&self, machine: &RaftOf<A>) -> String {
-        let role = match machine.role() {
-            Role::Registering { recorded_by, .. } => {
-                format!("new, recorded by {} of {}", recorded_by.len(), self.config.voters.len())
-            }
-            Role::Follower { leader: Some(leader) } => format!("follower of {leader}"),
-            Role::Follower { leader: None } => "follower".to_string(),
-            Role::PreCandidate { votes } => {
-                format!("pre-candidate with {}", of_voters(*votes, machine))
-            }
-            Role::Candidate { votes } => {
-                format!("candidate with {}", of_voters(*votes, machine))
-            }
-            Role::Leader(_) => "leader".to_string(),
-            other => format!("{other:?}"),
-        };
-        let terms: Vec<String> = machine.cached().map(|(_, entry)| entry.term.0.to_string()).collect();
-        format!("{role}, {}, log [{}], commit {}", machine.term(), terms.join(" "), machine.commit().0)
-    }
+pub(super) fn summary<A: Application>(spec: &RaftSpec<A>, machine: &RaftOf<A>) -> String {
+    let role = match machine.role() {
+        Role::Registering { recorded_by, .. } => {
+            format!("new, recorded by {} of {}", recorded_by.len(), spec.config.voters.len())
+        }
+        Role::Follower { leader: Some(leader) } => format!("follower of {leader}"),
+        Role::Follower { leader: None } => "follower".to_string(),
+        Role::PreCandidate { votes } => {
+            format!("pre-candidate with {}", of_voters(*votes, machine))
+        }
+        Role::Candidate { votes } => {
+            format!("candidate with {}", of_voters(*votes, machine))
+        }
+        Role::Leader(_) => "leader".to_string(),
+        other => format!("{other:?}"),
+    };
+    let terms: Vec<String> = machine.cached().map(|(_, entry)| entry.term.0.to_string()).collect();
+    format!("{role}, {}, log [{}], commit {}", machine.term(), terms.join(" "), machine.commit().0)
 }
 
 fn message<A: Application>(application: &A, message: &Message<A::Command>) -> String {

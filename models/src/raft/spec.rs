@@ -12,19 +12,23 @@ use quorate::raft::{
 use quorate::time::Time;
 use serde::{Deserialize, Serialize};
 
-use super::application::has_state;
+use super::coverage;
 use super::history::CommittedEntry;
 use super::late_replies::{is_redundant_reply, is_stale_reply, lose_spare_vote};
+use super::liveness;
 use super::{
     Application, Call, HistoryOf, NoApplication, RaftOf, foreign, induction, lagging, member_properties,
     members, mistakes, outages, properties, reads, snapshots,
 };
+use super::{application::has_state, render};
 use crate::waivers;
 use quorate_check::check::Bounds;
+use quorate_check::coverage::Vocabulary;
 use quorate_check::hash::fingerprint;
+use quorate_check::liveness::{Fairness, LeadsTo};
 use quorate_check::node::{Frozen, ImageOf, Node};
 use quorate_check::spec::{
-    Environment, Extensions, InitialState, Observation, Property, ReductionClaims, Spec, Waiver,
+    Event, InitialState, NoticeOf, Observation, PhaseLabel, Property, Shown, Spec, Waiver,
 };
 use quorate_check::world::{Action, ActionOf, FoundState, Mistake, World};
 
@@ -322,12 +326,42 @@ impl<A: Application> Spec for RaftSpec<A> {
         }
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, reductions: self, rendering: self, coverage: self, liveness: self }
+    fn vocabulary(&self) -> Vocabulary {
+        coverage::vocabulary()
     }
-}
 
-impl<A: Application> Environment<Self> for RaftSpec<A> {
+    fn phase(&self, machine: &Self::Machine) -> &'static str {
+        coverage::phase::<A>(machine)
+    }
+
+    fn input(&self, before: &Self::Machine, event: &Event<'_, Self>) -> &'static str {
+        coverage::input(before, event)
+    }
+
+    fn outcome(&self, notice: &NoticeOf<Self>) -> Option<&'static str> {
+        coverage::outcome::<A>(notice)
+    }
+
+    fn fairness(&self, action: &ActionOf<Self>) -> Fairness {
+        liveness::fairness::<A>(action)
+    }
+
+    fn liveness_properties(&self) -> Vec<LeadsTo<Self>> {
+        liveness::liveness_properties(self)
+    }
+
+    fn show(&self, shown: &Shown<'_, Self>) -> String {
+        render::show(self, shown)
+    }
+
+    fn phase_label(&self, machine: &Self::Machine) -> Option<PhaseLabel> {
+        render::phase_label::<A>(machine)
+    }
+
+    fn summary(&self, machine: &Self::Machine) -> String {
+        render::summary(self, machine)
+    }
+
     fn wrong_start(
         &self,
         node: NodeId,
@@ -428,9 +462,7 @@ impl<A: Application> Environment<Self> for RaftSpec<A> {
             _ => true,
         }
     }
-}
 
-impl<A: Application> ReductionClaims<Self> for RaftSpec<A> {
     fn is_symmetric(&self) -> bool {
         // With pre-vote, the lower node id wins a tie, so nodes are not interchangeable. The other options
         // single out particular nodes too.

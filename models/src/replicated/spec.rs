@@ -18,10 +18,7 @@ use crate::waivers;
 use quorate::internal::replicated::ASK_LEVEL;
 use quorate_check::check::Bounds;
 use quorate_check::node::{Frozen, ImageOf};
-use quorate_check::spec::{
-    Environment, Extensions, InitialState, Observation, PhaseLabel, Property, ReductionClaims, Rendering,
-    Shown, Spec, Waiver,
-};
+use quorate_check::spec::{InitialState, Observation, PhaseLabel, Property, Shown, Spec, Waiver};
 use quorate_check::world::{Action, ActionOf, World};
 
 /// The replicas, their clients, and the bounds of the world.
@@ -188,32 +185,6 @@ impl Spec for ReplicatedSpec {
         waivers::ON_RAFT
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, reductions: self, rendering: self, ..Extensions::default() }
-    }
-}
-
-/// The disk of a world remains readable. So a load may also return a chunk that was read just before the damage.
-fn damage(world: &World<ReplicatedSpec>, node: NodeId, call: Call) -> Option<Request> {
-    let machine = world.machines().find(|machine| machine.raft().id() == node)?;
-    if matches!(call, Call::DamagedEntry) {
-        // Only a written entry can rot, and the disk reports that write first.
-        let index = machine.raft().last().index;
-        let is_written = match machine.raft().role() {
-            raft::Role::Leader(leader) => {
-                leader.progress.get(machine.raft().membership().slot_of(node)?)?.matched >= index
-            }
-            _ => world.node(node)?.disk().last_index(raft::LOG)? >= index.0,
-        };
-        return is_written.then_some(Request::Damaged { log: raft::LOG, index: index.0 });
-    }
-    let Cell::Snapshot { chunks, .. } = world.node(node)?.disk().get(raft::SNAPSHOT)? else { return None };
-    (machine.applied() >= machine.status().snapshot).then_some(Request::Damaged { log: *chunks, index: 1 })
-}
-
-const ELECTION: Timer = Timer::Raft(raft::Timer::Election);
-
-impl Environment<Self> for ReplicatedSpec {
     /// Begins with replicas that have registered with each other.
     fn initial_states(&self) -> Vec<InitialState<Self>> {
         let disk = |node: &NodeId| {
@@ -287,9 +258,7 @@ impl Environment<Self> for ReplicatedSpec {
         bounds.extend(self.max_rounds.map(|most| ("rounds", Some(most))));
         bounds
     }
-}
 
-impl ReductionClaims<Self> for ReplicatedSpec {
     fn faults_are_invisible(&self) -> bool {
         true
     }
@@ -302,9 +271,7 @@ impl ReductionClaims<Self> for ReplicatedSpec {
             _ => false,
         }
     }
-}
 
-impl Rendering<Self> for ReplicatedSpec {
     fn show(&self, shown: &Shown<'_, Self>) -> String {
         match shown {
             Shown::Message(message) if **message == ASK_LEVEL => "AskLevel".to_owned(),
@@ -325,3 +292,23 @@ impl Rendering<Self> for ReplicatedSpec {
         )
     }
 }
+
+/// The disk of a world remains readable. So a load may also return a chunk that was read just before the damage.
+fn damage(world: &World<ReplicatedSpec>, node: NodeId, call: Call) -> Option<Request> {
+    let machine = world.machines().find(|machine| machine.raft().id() == node)?;
+    if matches!(call, Call::DamagedEntry) {
+        // Only a written entry can rot, and the disk reports that write first.
+        let index = machine.raft().last().index;
+        let is_written = match machine.raft().role() {
+            raft::Role::Leader(leader) => {
+                leader.progress.get(machine.raft().membership().slot_of(node)?)?.matched >= index
+            }
+            _ => world.node(node)?.disk().last_index(raft::LOG)? >= index.0,
+        };
+        return is_written.then_some(Request::Damaged { log: raft::LOG, index: index.0 });
+    }
+    let Cell::Snapshot { chunks, .. } = world.node(node)?.disk().get(raft::SNAPSHOT)? else { return None };
+    (machine.applied() >= machine.status().snapshot).then_some(Request::Damaged { log: *chunks, index: 1 })
+}
+
+const ELECTION: Timer = Timer::Raft(raft::Timer::Election);

@@ -18,9 +18,7 @@ use crate::waivers;
 use quorate_check::check::Bounds;
 use quorate_check::node::ImageOf;
 use quorate_check::simulate::{FaultModel, Rng, Simulated};
-use quorate_check::spec::{
-    Environment, Event, Extensions, Observation, Property, ReductionClaims, Spec, Waiver,
-};
+use quorate_check::spec::{Event, Observation, Property, Spec, Waiver};
 use quorate_check::world::World;
 
 /// One machine of routing, and what its application does.
@@ -260,12 +258,6 @@ impl Spec for RoutingSpec {
         waivers::TIMED
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, reductions: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for RoutingSpec {
     fn bounds(&self) -> Bounds {
         match &self.subject {
             Subject::Balancer(setup) => Bounds::from([
@@ -288,9 +280,7 @@ impl Environment<Self> for RoutingSpec {
     fn ticks(&self) -> &[i64] {
         if matches!(self.subject, Subject::Detector(_)) { &[1, 2, -1] } else { &[1] }
     }
-}
 
-impl ReductionClaims<Self> for RoutingSpec {
     fn faults_are_invisible(&self) -> bool {
         true
     }

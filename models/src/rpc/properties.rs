@@ -8,7 +8,7 @@ use quorate::time::Time;
 use super::RpcSpec;
 use super::spec::HANGS;
 use quorate_check::liveness::{Fairness, LeadsTo};
-use quorate_check::spec::{Event, Liveness, Observation, Property, ensure};
+use quorate_check::spec::{Event, Observation, Property, ensure};
 use quorate_check::world::{Action, ActionOf, World};
 
 const ENDS_ONCE: &str = "a call ends at most once";
@@ -209,18 +209,16 @@ pub(super) fn all_have_ended(world: &World<RpcSpec>) -> bool {
     world.ids().all(|id| world.history().open(id).next().is_none())
 }
 
-impl Liveness<Self> for RpcSpec {
-    fn leads_to(&self) -> Vec<LeadsTo<Self>> {
-        vec![LeadsTo {
-            name: ENDS,
-            from: |world| !all_have_ended(world),
-            to: all_have_ended,
-            allowed_forever: |action| !matches!(action, Action::Crash(..) | Action::Request(..)),
-        }]
-    }
+pub(super) fn liveness_properties() -> Vec<LeadsTo<RpcSpec>> {
+    vec![LeadsTo {
+        name: ENDS,
+        from: |world| !all_have_ended(world),
+        to: all_have_ended,
+        allowed_forever: |action| !matches!(action, Action::Crash(..) | Action::Request(..)),
+    }]
+}
 
-    /// The bound on messages in flight withholds a handler's reply now and then, which a real network does not.
-    fn fairness(&self, action: &ActionOf<Self>) -> Fairness {
-        if matches!(action, Action::Inbox(..)) { Fairness::Strong } else { Fairness::default_for(action) }
-    }
+/// The bound on messages in flight withholds a handler's reply now and then, which a real network does not.
+pub(super) fn fairness(action: &ActionOf<RpcSpec>) -> Fairness {
+    if matches!(action, Action::Inbox(..)) { Fairness::Strong } else { Fairness::default_for(action) }
 }

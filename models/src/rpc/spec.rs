@@ -12,8 +12,9 @@ use serde::{Deserialize, Serialize};
 use super::properties::{self, History};
 use crate::waivers;
 use quorate_check::check::Bounds;
+use quorate_check::liveness::{Fairness, LeadsTo};
 use quorate_check::node::ImageOf;
-use quorate_check::spec::{Environment, Extensions, Observation, Property, ReductionClaims, Spec, Waiver};
+use quorate_check::spec::{Observation, Property, Spec, Waiver};
 use quorate_check::world::{Action, ActionOf, World};
 
 /// A call with this bit in its number runs until it is abandoned.
@@ -127,12 +128,14 @@ impl Spec for RpcSpec {
         waivers::TIMED
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, reductions: self, liveness: self, ..Extensions::default() }
+    fn liveness_properties(&self) -> Vec<LeadsTo<Self>> {
+        properties::liveness_properties()
     }
-}
 
-impl Environment<Self> for RpcSpec {
+    fn fairness(&self, action: &ActionOf<Self>) -> Fairness {
+        properties::fairness(action)
+    }
+
     /// Each node has stored the id of its first run.
     fn prologue(&self, _: &World<Self>, offered: &[ActionOf<Self>]) -> Option<ActionOf<Self>> {
         offered.iter().find(|action| matches!(action, Action::Flush(_))).cloned()
@@ -156,9 +159,7 @@ impl Environment<Self> for RpcSpec {
     fn can_expire(&self, _: NodeId, timer: &Timer) -> bool {
         self.timers.contains(timer)
     }
-}
 
-impl ReductionClaims<Self> for RpcSpec {
     fn faults_are_invisible(&self) -> bool {
         true
     }

@@ -9,7 +9,7 @@ use quorate::saga::{
 use super::{Input, Nodes, SagaSpec};
 use quorate_check::coverage::{CRASHED, FLUSHED, Labels, START, UNLISTED, Vocabulary};
 use quorate_check::labels;
-use quorate_check::spec::{CoverageClasses, Event, NoticeOf};
+use quorate_check::spec::{Event, NoticeOf};
 
 const IDLE: &str = "no saga";
 pub(super) const FORWARD: &str = "forward";
@@ -54,30 +54,28 @@ const VOCABULARY: Vocabulary = Vocabulary {
     impossible_outcomes: &[],
 };
 
-impl CoverageClasses<Self> for SagaSpec {
-    fn vocabulary(&self) -> Vocabulary {
-        VOCABULARY
-    }
+pub(super) fn vocabulary() -> Vocabulary {
+    VOCABULARY
+}
 
-    fn phase(&self, machine: &Nodes) -> &'static str {
-        match machine {
-            Either::Left(machine) => orchestrator_phase(machine),
-            Either::Right(machine) => service_phase(machine),
-        }
+pub(super) fn phase(machine: &Nodes) -> &'static str {
+    match machine {
+        Either::Left(machine) => orchestrator_phase(machine),
+        Either::Right(machine) => service_phase(machine),
     }
+}
 
-    fn input(&self, _before: &Nodes, event: &Event<'_, Self>) -> &'static str {
-        let label = match event {
-            Event::Received { message: Message::Answer(answer), .. }
-            | Event::Requested(Either::Left(Request::Answer(answer))) => answer_label(answer),
-            event => orchestrator_input(event).or_else(|| service_input(event)),
-        };
-        label.unwrap_or_else(|| event.name())
-    }
+pub(super) fn input(_before: &Nodes, event: &Event<'_, SagaSpec>) -> &'static str {
+    let label = match event {
+        Event::Received { message: Message::Answer(answer), .. }
+        | Event::Requested(Either::Left(Request::Answer(answer))) => answer_label(answer),
+        event => orchestrator_input(event).or_else(|| service_input(event)),
+    };
+    label.unwrap_or_else(|| event.name())
+}
 
-    fn outcome(&self, notice: &NoticeOf<Self>) -> Option<&'static str> {
-        outcome(notice).or(Some(UNLISTED))
-    }
+pub(super) fn outcome(notice: &NoticeOf<SagaSpec>) -> Option<&'static str> {
+    listed_outcome(notice).or(Some(UNLISTED))
 }
 
 /// The phase of the first saga that has not ended.
@@ -140,7 +138,7 @@ labels! {
 }
 
 labels! {
-    OUTCOMES = pub(super) fn outcome(notice: &NoticeOf<SagaSpec>) {
+    OUTCOMES = fn listed_outcome(notice: &NoticeOf<SagaSpec>) {
         Left(Notice::Accepted { .. }) => "accepted",
         Left(Notice::Refused { reason: Refusal::TooLate, .. }) => "refused: too late",
         Left(Notice::Refused { reason: Refusal::UnknownDefinition, .. }) => "refused: unknown definition",

@@ -6,7 +6,6 @@ use quorate::saga::{Outcome, Request, Resolution, service};
 use super::properties::orchestrators;
 use super::{History, SagaSpec};
 use quorate_check::liveness::{Fairness, LeadsTo};
-use quorate_check::spec::Liveness;
 use quorate_check::world::{Action, ActionOf, World};
 
 /// Holds even if no service ever answers, because calls time out and attempts are limited. It assumes that
@@ -16,25 +15,23 @@ pub const ENDS_OR_STUCK: &str = "a saga ends, or an operator is notified of a st
 /// keeps retrying stuck steps.
 pub const ENDS: &str = "a saga ends if services answer and the operator retries stuck steps";
 
-impl Liveness<Self> for SagaSpec {
-    fn leads_to(&self) -> Vec<LeadsTo<Self>> {
-        vec![
-            LeadsTo {
-                name: ENDS_OR_STUCK,
-                from: has_begun,
-                to: ended_or_stuck,
-                allowed_forever: without_crashes_and_requests,
-            },
-            LeadsTo { name: ENDS, from: has_begun, to: has_ended, allowed_forever: with_answers_and_retries },
-        ]
-    }
+pub(super) fn liveness_properties() -> Vec<LeadsTo<SagaSpec>> {
+    vec![
+        LeadsTo {
+            name: ENDS_OR_STUCK,
+            from: has_begun,
+            to: ended_or_stuck,
+            allowed_forever: without_crashes_and_requests,
+        },
+        LeadsTo { name: ENDS, from: has_begun, to: has_ended, allowed_forever: with_answers_and_retries },
+    ]
+}
 
-    /// Strong fairness for final answers and for the operator's retries; the default for all other actions.
-    fn fairness(&self, action: &ActionOf<Self>) -> Fairness {
-        match action {
-            Action::Request(_, request, _) if is_expected_request(request) => Fairness::Strong,
-            other => Fairness::default_for(other),
-        }
+/// Strong fairness for final answers and for the operator's retries; the default for all other actions.
+pub(super) fn fairness(action: &ActionOf<SagaSpec>) -> Fairness {
+    match action {
+        Action::Request(_, request, _) if is_expected_request(request) => Fairness::Strong,
+        other => Fairness::default_for(other),
     }
 }
 

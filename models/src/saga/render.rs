@@ -6,48 +6,46 @@ use quorate::machine::RecordOf;
 use quorate::saga::{Entry, Message, Orchestrator, SagaState, Service, StepSet};
 
 use super::{Input, Nodes, SagaSpec, coverage};
-use quorate_check::spec::{CoverageClasses as _, EntryOf, PhaseLabel, Rendering, Shown};
+use quorate_check::spec::{EntryOf, PhaseLabel, Shown};
 
-impl Rendering<Self> for SagaSpec {
-    fn show(&self, shown: &Shown<'_, Self>) -> String {
-        match shown {
-            Shown::Message(Message::Call(call)) => {
-                let (key, tries) = (call.key, call.attempt);
-                format!("{:?} {}/{} in {}, attempt {tries}", call.action, key.saga, key.step, call.epoch)
-            }
-            Shown::Message(Message::Answer(answer)) => {
-                let key = answer.key;
-                let asked = format!("{:?} {}/{} in {}", answer.action, key.saga, key.step, answer.epoch);
-                format!("{:?}, to {asked}", answer.outcome)
-            }
-            Shown::Timer(Either::Left(timer)) => format!("{timer:?}"),
-            Shown::Request(Either::Left(request)) => format!("{request:?}"),
-            Shown::Request(Either::Right(request)) => format!("{request:?}"),
-            Shown::Notice(Notice::Left(notice)) => format!("{notice:?}"),
-            Shown::Notice(Notice::Right(notice)) => format!("{notice:?}"),
-            Shown::Record(record) => show_record(record),
-            other => other.debug(),
+pub(super) fn show(shown: &Shown<'_, SagaSpec>) -> String {
+    match shown {
+        Shown::Message(Message::Call(call)) => {
+            let (key, tries) = (call.key, call.attempt);
+            format!("{:?} {}/{} in {}, attempt {tries}", call.action, key.saga, key.step, call.epoch)
         }
-    }
-
-    fn summary(&self, machine: &Nodes) -> String {
-        match machine {
-            Either::Left(machine) => orchestrator_summary(machine),
-            Either::Right(machine) => service_summary(machine),
+        Shown::Message(Message::Answer(answer)) => {
+            let key = answer.key;
+            let asked = format!("{:?} {}/{} in {}", answer.action, key.saga, key.step, answer.epoch);
+            format!("{:?}, to {asked}", answer.outcome)
         }
+        Shown::Timer(Either::Left(timer)) => format!("{timer:?}"),
+        Shown::Request(Either::Left(request)) => format!("{request:?}"),
+        Shown::Request(Either::Right(request)) => format!("{request:?}"),
+        Shown::Notice(Notice::Left(notice)) => format!("{notice:?}"),
+        Shown::Notice(Notice::Right(notice)) => format!("{notice:?}"),
+        Shown::Record(record) => show_record(record),
+        other => other.debug(),
     }
+}
 
-    fn phase_label(&self, machine: &Nodes) -> Option<PhaseLabel> {
-        let label = self.phase(machine);
-        let hue = match label {
-            coverage::FORWARD => 215,
-            coverage::BACK => 45,
-            coverage::STUCK => 5,
-            coverage::AT_WORK => 280,
-            _ => 145,
-        };
-        Some(PhaseLabel { label: label.to_owned(), hue })
+pub(super) fn summary(machine: &Nodes) -> String {
+    match machine {
+        Either::Left(machine) => orchestrator_summary(machine),
+        Either::Right(machine) => service_summary(machine),
     }
+}
+
+pub(super) fn phase_label(machine: &Nodes) -> Option<PhaseLabel> {
+    let label = coverage::phase(machine);
+    let hue = match label {
+        coverage::FORWARD => 215,
+        coverage::BACK => 45,
+        coverage::STUCK => 5,
+        coverage::AT_WORK => 280,
+        _ => 145,
+    };
+    Some(PhaseLabel { label: label.to_owned(), hue })
 }
 
 fn show_record(record: &RecordOf<Nodes>) -> String {

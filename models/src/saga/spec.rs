@@ -9,12 +9,17 @@ use quorate::saga::{Config, Definition, EPOCH, Epoch, Member, Message, SagaId, s
 use serde::{Deserialize, Serialize};
 
 use super::application::{self, AllowedRequests, NodeRequest};
+use super::coverage;
+use super::liveness;
+use super::render;
 use super::{History, Input, Nodes, ORCHESTRATOR, Plan, canonicalize, properties};
 use crate::waivers;
 use quorate_check::check::Bounds;
+use quorate_check::coverage::Vocabulary;
+use quorate_check::liveness::{Fairness, LeadsTo};
 use quorate_check::node::{Frozen, ImageOf, Node};
-use quorate_check::spec::{Environment, Extensions, Observation, Property, ReductionClaims, Spec, Waiver};
-use quorate_check::world::World;
+use quorate_check::spec::{Event, NoticeOf, Observation, PhaseLabel, Property, Shown, Spec, Waiver};
+use quorate_check::world::{ActionOf, World};
 
 /// The cluster id of the model.
 const CLUSTER: ClusterId = ClusterId(1);
@@ -178,12 +183,42 @@ impl Spec for SagaSpec {
         waivers::COMMON
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, reductions: self, rendering: self, coverage: self, liveness: self }
+    fn vocabulary(&self) -> Vocabulary {
+        coverage::vocabulary()
     }
-}
 
-impl Environment<Self> for SagaSpec {
+    fn phase(&self, machine: &Self::Machine) -> &'static str {
+        coverage::phase(machine)
+    }
+
+    fn input(&self, before: &Self::Machine, event: &Event<'_, Self>) -> &'static str {
+        coverage::input(before, event)
+    }
+
+    fn outcome(&self, notice: &NoticeOf<Self>) -> Option<&'static str> {
+        coverage::outcome(notice)
+    }
+
+    fn liveness_properties(&self) -> Vec<LeadsTo<Self>> {
+        liveness::liveness_properties()
+    }
+
+    fn fairness(&self, action: &ActionOf<Self>) -> Fairness {
+        liveness::fairness(action)
+    }
+
+    fn show(&self, shown: &Shown<'_, Self>) -> String {
+        render::show(shown)
+    }
+
+    fn summary(&self, machine: &Self::Machine) -> String {
+        render::summary(machine)
+    }
+
+    fn phase_label(&self, machine: &Self::Machine) -> Option<PhaseLabel> {
+        render::phase_label(machine)
+    }
+
     fn bounds(&self) -> Bounds {
         let menu = &self.allowed_requests;
         let most = |of: fn(&super::PlanStep) -> u16| {
@@ -197,9 +232,7 @@ impl Environment<Self> for SagaSpec {
             ("resolutions", Some(menu.resolutions).filter(|most| *most < u64::MAX)),
         ])
     }
-}
 
-impl ReductionClaims<Self> for SagaSpec {
     /// Answers to calls of earlier epochs have no effect: the orchestrator's durable epoch is higher and never
     /// decreases.
     fn is_without_effect(&self, receiver: &Frozen<Self>, _from: NodeId, message: &Message<Input>) -> bool {

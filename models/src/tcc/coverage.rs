@@ -9,7 +9,7 @@ use super::TccSpec;
 use super::spec::{NoticeOfSite, Site};
 use quorate_check::coverage::{CRASHED, FLUSHED, Labels, START, Vocabulary};
 use quorate_check::labels;
-use quorate_check::spec::{CoverageClasses, Event};
+use quorate_check::spec::Event;
 
 const NOTHING: &str = "coordinator: nothing under way";
 pub(super) const TRYING: &str = "coordinator: trying";
@@ -61,40 +61,34 @@ const VOCABULARY: Vocabulary = Vocabulary {
     impossible_outcomes: &[],
 };
 
-impl CoverageClasses<Self> for TccSpec {
-    fn vocabulary(&self) -> Vocabulary {
-        VOCABULARY
-    }
+pub(super) fn vocabulary() -> Vocabulary {
+    VOCABULARY
+}
 
-    /// The phase of the oldest transaction that is not finished.
-    fn phase(&self, machine: &Site) -> &'static str {
-        match machine {
-            Either::Left(coordinator) => match coordinator.transactions().next().map(|(_, phase)| phase) {
-                None => NOTHING,
-                Some(coordinator::Phase::Decided(Outcome::Commit)) => CONFIRMING,
-                Some(coordinator::Phase::Decided(Outcome::Abort)) => CANCELLING,
-                Some(_) => TRYING,
-            },
-            Either::Right(service) => {
-                let mut phases = service.transactions().map(|(_, phase)| match phase {
-                    Phase::Preparing => ASKED,
-                    Phase::InDoubt { heuristic: None } => RESERVED,
-                    Phase::InDoubt { heuristic: Some(_) } => LAPSED,
-                    Phase::Decided(_) => TOLD,
-                    Phase::Finished(_) | Phase::Forgotten => IDLE,
-                });
-                phases.find(|phase| *phase != IDLE).unwrap_or(IDLE)
-            }
+/// The phase of the oldest transaction that is not finished.
+pub(super) fn phase(machine: &Site) -> &'static str {
+    match machine {
+        Either::Left(coordinator) => match coordinator.transactions().next().map(|(_, phase)| phase) {
+            None => NOTHING,
+            Some(coordinator::Phase::Decided(Outcome::Commit)) => CONFIRMING,
+            Some(coordinator::Phase::Decided(Outcome::Abort)) => CANCELLING,
+            Some(_) => TRYING,
+        },
+        Either::Right(service) => {
+            let mut phases = service.transactions().map(|(_, phase)| match phase {
+                Phase::Preparing => ASKED,
+                Phase::InDoubt { heuristic: None } => RESERVED,
+                Phase::InDoubt { heuristic: Some(_) } => LAPSED,
+                Phase::Decided(_) => TOLD,
+                Phase::Finished(_) | Phase::Forgotten => IDLE,
+            });
+            phases.find(|phase| *phase != IDLE).unwrap_or(IDLE)
         }
     }
+}
 
-    fn input(&self, _before: &Site, event: &Event<'_, Self>) -> &'static str {
-        coordinator_input(event).or_else(|| service_input(event)).unwrap_or_else(|| event.name())
-    }
-
-    fn outcome(&self, notice: &NoticeOfSite) -> Option<&'static str> {
-        outcome(notice)
-    }
+pub(super) fn input(_before: &Site, event: &Event<'_, TccSpec>) -> &'static str {
+    coordinator_input(event).or_else(|| service_input(event)).unwrap_or_else(|| event.name())
 }
 
 labels! {
@@ -132,8 +126,12 @@ labels! {
     }
 }
 
+pub(super) fn outcome(notice: &NoticeOfSite) -> Option<&'static str> {
+    listed_outcome(notice)
+}
+
 labels! {
-    OUTCOMES = fn outcome(notice: &NoticeOfSite) {
+    OUTCOMES = fn listed_outcome(notice: &NoticeOfSite) {
         Notice::Left(coordinator::Notice::Forgotten { .. }) => "forgotten",
         Notice::Left(coordinator::Notice::HeuristicDamage { .. }) => "heuristic damage",
         Notice::Left(coordinator::Notice::Overdue { .. }) => "overdue",

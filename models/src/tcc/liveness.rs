@@ -7,28 +7,25 @@ use super::TccSpec;
 use super::history::{Reservation, Transaction};
 use super::spec::{RequestOfSite, Site};
 use quorate_check::liveness::{Fairness, LeadsTo};
-use quorate_check::spec::Liveness;
 use quorate_check::world::{Action, ActionOf, World};
 
 /// Every transaction ends, and no reservation remains, not even for a try that arrived after its cancel.
 pub const ENDS_AT_LAST: &str = "every transaction ends, and nothing stays reserved";
 
-impl Liveness<Self> for TccSpec {
-    fn leads_to(&self) -> Vec<LeadsTo<Self>> {
-        vec![LeadsTo {
-            name: ENDS_AT_LAST,
-            from: is_under_way,
-            to: |world| !is_under_way(world),
-            allowed_forever: is_fault_free,
-        }]
-    }
+pub(super) fn liveness_properties() -> Vec<LeadsTo<TccSpec>> {
+    vec![LeadsTo {
+        name: ENDS_AT_LAST,
+        from: is_under_way,
+        to: |world| !is_under_way(world),
+        allowed_forever: is_fault_free,
+    }]
+}
 
-    /// Applications eventually answer every request and instruction.
-    fn fairness(&self, action: &ActionOf<Self>) -> Fairness {
-        match action {
-            Action::Request(_, request, _) if is_answer(request) => Fairness::Strong,
-            other => Fairness::default_for(other),
-        }
+/// Applications eventually answer every request and instruction.
+pub(super) fn fairness(action: &ActionOf<TccSpec>) -> Fairness {
+    match action {
+        Action::Request(_, request, _) if is_answer(request) => Fairness::Strong,
+        other => Fairness::default_for(other),
     }
 }
 

@@ -13,15 +13,15 @@ use quorate::time::Delay;
 use serde::{Deserialize, Serialize};
 
 use super::history::{Branch, History, Instruction, Reservation};
+use super::liveness;
 use super::{coverage, properties};
 use crate::waivers;
 use quorate_check::check::Bounds;
+use quorate_check::coverage::Vocabulary;
+use quorate_check::liveness::{Fairness, LeadsTo};
 use quorate_check::node::{Frozen, ImageOf};
-use quorate_check::spec::{
-    CoverageClasses as _, Environment, Extensions, Observation, PhaseLabel, Property, ReductionClaims,
-    Rendering, Spec, Waiver,
-};
-use quorate_check::world::World;
+use quorate_check::spec::{Event, NoticeOf, Observation, PhaseLabel, Property, Spec, Waiver};
+use quorate_check::world::{ActionOf, World};
 
 /// The work to reserve. It is empty, since the transaction's id identifies the reservation.
 pub(super) type Work = ();
@@ -186,18 +186,34 @@ impl Spec for TccSpec {
         waivers::COMMON
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, reductions: self, rendering: self, coverage: self, liveness: self }
+    fn vocabulary(&self) -> Vocabulary {
+        coverage::vocabulary()
     }
-}
 
-impl Environment<Self> for TccSpec {
+    fn phase(&self, machine: &Self::Machine) -> &'static str {
+        coverage::phase(machine)
+    }
+
+    fn input(&self, before: &Self::Machine, event: &Event<'_, Self>) -> &'static str {
+        coverage::input(before, event)
+    }
+
+    fn outcome(&self, notice: &NoticeOf<Self>) -> Option<&'static str> {
+        coverage::outcome(notice)
+    }
+
+    fn liveness_properties(&self) -> Vec<LeadsTo<Self>> {
+        liveness::liveness_properties()
+    }
+
+    fn fairness(&self, action: &ActionOf<Self>) -> Fairness {
+        liveness::fairness(action)
+    }
+
     fn bounds(&self) -> Bounds {
         Bounds::from([("services", Some(self.services)), ("transactions", Some(self.transactions as u64))])
     }
-}
 
-impl ReductionClaims<Self> for TccSpec {
     fn faults_are_invisible(&self) -> bool {
         true
     }
@@ -217,9 +233,7 @@ impl ReductionClaims<Self> for TccSpec {
             && coordinator.phase(message.tx()).is_none()
             && receiver.pending_records().next().is_none()
     }
-}
 
-impl Rendering<Self> for TccSpec {
     fn phase_label(&self, machine: &Site) -> Option<PhaseLabel> {
         let (label, hue) = match self.phase(machine) {
             coverage::TRYING => ("trying", 45),

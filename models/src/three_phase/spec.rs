@@ -10,9 +10,7 @@ use super::site::{COORDINATOR, STATE_CELL, Site};
 use crate::waivers;
 use quorate_check::check::Bounds;
 use quorate_check::node::ImageOf;
-use quorate_check::spec::{
-    Environment, Event, Extensions, Observation, PhaseLabel, Property, Rendering, Shown, Spec, Waiver,
-};
+use quorate_check::spec::{Event, Observation, PhaseLabel, Property, Shown, Spec, Waiver};
 use quorate_check::world::World;
 
 /// All sites that decide make the same decision.
@@ -173,12 +171,6 @@ impl Spec for ThreePhaseSpec {
         waivers::STARTED
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, rendering: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for ThreePhaseSpec {
     fn bounds(&self) -> Bounds {
         Bounds::from([("sites", Some(self.sites))])
     }
@@ -187,9 +179,7 @@ impl Environment<Self> for ThreePhaseSpec {
     fn loses_messages(&self) -> bool {
         false
     }
-}
 
-impl Rendering<Self> for ThreePhaseSpec {
     fn phase_label(&self, site: &Site) -> Option<PhaseLabel> {
         let (label, hue) = match site.phase() {
             Phase::Initial => return None,

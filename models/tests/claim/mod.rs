@@ -8,9 +8,7 @@ use quorate::ledger::Output;
 use quorate::machine::{Context, Input, InputOf, Machine};
 use quorate::time::Delay;
 use quorate_check::check::Bounds;
-use quorate_check::spec::{
-    Environment, Extensions, Observation, PhaseLabel, Property, ReductionClaims, Rendering, Spec,
-};
+use quorate_check::spec::{Observation, PhaseLabel, Property, Spec};
 use quorate_check::world::{FoundState, Mistake, World, disk_of};
 use serde::{Deserialize, Serialize};
 
@@ -206,12 +204,6 @@ impl Spec for Claims {
         ]
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, reductions: self, rendering: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for Claims {
     fn wrong_start(
         &self,
         node: NodeId,
@@ -236,9 +228,7 @@ impl Environment<Self> for Claims {
     fn bounds(&self) -> Bounds {
         Bounds::from([("claims", None)])
     }
-}
 
-impl ReductionClaims<Self> for Claims {
     fn is_symmetric(&self) -> bool {
         true
     }
@@ -271,9 +261,7 @@ impl ReductionClaims<Self> for Claims {
     fn message_signature(&self, message: &Message) -> u64 {
         if self.signed && *message == Message::Vote { 1 } else { 0 }
     }
-}
 
-impl Rendering<Self> for Claims {
     fn phase_label(&self, machine: &Claimant) -> Option<PhaseLabel> {
         let hue = if machine.won { 145 } else { 215 + u16::from(machine.claiming) * 175 };
         Some(PhaseLabel { label: self.summary(machine), hue })

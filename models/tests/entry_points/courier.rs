@@ -152,12 +152,6 @@ impl Spec for Flaw {
         }]
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, liveness: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for Flaw {
     fn makes_choices(&self) -> bool {
         matches!(self, Self::DrawsNonce | Self::DrawsAtStart | Self::PanicsAtChoice | Self::HasJitter)
     }
@@ -169,10 +163,8 @@ impl Environment<Self> for Flaw {
     fn exceeded_bound(&self, courier: &Courier) -> Option<&'static str> {
         (courier.beats > 1).then_some("beats")
     }
-}
 
-impl Liveness<Self> for Flaw {
-    fn leads_to(&self) -> Vec<LeadsTo<Self>> {
+    fn liveness_properties(&self) -> Vec<LeadsTo<Self>> {
         let ends = || LeadsTo {
             name: "a write ends",
             from: is_writing,

@@ -209,12 +209,6 @@ impl Spec for Oddity {
         ]
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, reductions: self, liveness: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for Oddity {
     fn makes_choices(&self) -> bool {
         *self == Self::RedrawsZero
     }
@@ -231,9 +225,7 @@ impl Environment<Self> for Oddity {
             _ => None,
         }
     }
-}
 
-impl ReductionClaims<Self> for Oddity {
     fn is_symmetric(&self) -> bool {
         matches!(self, Self::DescendingKinds | Self::OnlyOneCounts(_))
     }
@@ -241,10 +233,8 @@ impl ReductionClaims<Self> for Oddity {
     fn kind(&self, node: NodeId) -> u8 {
         u8::from(*self == Self::DescendingKinds && node == NodeId(0))
     }
-}
 
-impl Liveness<Self> for Oddity {
-    fn leads_to(&self) -> Vec<LeadsTo<Self>> {
+    fn liveness_properties(&self) -> Vec<LeadsTo<Self>> {
         let claim = LeadsTo {
             name: "the receiver counts",
             from: |_| true,

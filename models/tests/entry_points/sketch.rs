@@ -209,12 +209,6 @@ impl Spec for Sketch {
         vec![LeadsTo { name, from: |world| clerk(world, 0).flag, to, allowed_forever: |_| true }]
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, reductions: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for Sketch {
     fn exceeded_bound(&self, clerk: &Clerk) -> Option<&'static str> {
         (*self == Self::CountsRounds && clerk.count > 3).then_some("rounds")
     }
@@ -230,9 +224,7 @@ impl Environment<Self> for Sketch {
     fn makes_choices(&self) -> bool {
         matches!(self, Self::Picks { .. } | Self::Link { .. })
     }
-}
 
-impl ReductionClaims<Self> for Sketch {
     fn is_symmetric(&self) -> bool {
         matches!(
             self,

@@ -166,12 +166,6 @@ impl Spec for Election {
         &[Waiver::FrozenClock, Waiver::Admission, Waiver::OversizedSteps, Waiver::Repetition]
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, reductions: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for Election {
     fn initial_states(&self) -> Vec<InitialState<Self>> {
         vec![InitialState { disks: VOTERS.map(|me| (self.first_disk(me), 0)).into(), history: () }]
     }
@@ -183,9 +177,7 @@ impl Environment<Self> for Election {
     fn can_expire(&self, _: NodeId, timer: &Timer) -> bool {
         *timer == Timer::Election
     }
-}
 
-impl ReductionClaims<Self> for Election {
     fn is_symmetric(&self) -> bool {
         true
     }

@@ -7,7 +7,7 @@ use quorate::id::{CellId, LogId, NodeId, Permute};
 use quorate::machine::{Context, Input, InputOf, Machine};
 use quorate::time::Delay;
 use quorate_check::simulate::{FaultModel, Rng, Simulated};
-use quorate_check::spec::{Environment, Extensions, Property, RequestOf, Spec};
+use quorate_check::spec::{Property, RequestOf, Spec};
 use quorate_check::world::{FoundState, Mistake, World, disk_of};
 use serde::{Deserialize, Serialize};
 
@@ -127,12 +127,6 @@ impl Spec for Notes {
         ]
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for Notes {
     fn wrong_start(
         &self,
         node: NodeId,

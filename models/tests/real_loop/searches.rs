@@ -140,12 +140,6 @@ impl Spec for Pair {
         &[Waiver::Repetition]
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, reductions: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for Pair {
     fn loses_messages(&self) -> bool {
         self.loses
     }
@@ -153,9 +147,7 @@ impl Environment<Self> for Pair {
     fn makes_choices(&self) -> bool {
         true
     }
-}
 
-impl ReductionClaims<Self> for Pair {
     fn is_symmetric(&self) -> bool {
         true
     }

@@ -9,7 +9,7 @@ use quorate::ledger::OutputOf;
 use quorate::machine::{Context, Input, InputOf, Machine, Never};
 use quorate::time::Delay;
 use quorate_check::simulate::{FaultModel, Feature, Rng, Simulated, Timeline};
-use quorate_check::spec::{Environment, Extensions, Observation, Property, RequestOf, Spec, ensure};
+use quorate_check::spec::{Observation, Property, RequestOf, Spec, ensure};
 use quorate_check::world::{ActionOf, World};
 use serde::{Deserialize, Serialize};
 
@@ -131,12 +131,6 @@ impl Spec for TaskSpec {
         })]
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for TaskSpec {
     fn exceeded_bound(&self, machine: &TaskNode) -> Option<&'static str> {
         (self.bug == BOUNDED && machine.open.len() > 2).then_some("tasks")
     }

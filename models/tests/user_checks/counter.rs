@@ -95,12 +95,6 @@ impl Spec for Counters {
         vec![(self.property)()]
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { reductions: self, ..Extensions::default() }
-    }
-}
-
-impl ReductionClaims<Self> for Counters {
     fn is_symmetric(&self) -> bool {
         self.claims_symmetry
     }

@@ -142,12 +142,6 @@ impl Spec for Bells {
         self.waivers
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, liveness: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for Bells {
     fn prologue(&self, _: &World<Self>, offered: &[ActionOf<Self>]) -> Option<ActionOf<Self>> {
         offered
             .iter()
@@ -162,10 +156,8 @@ impl Environment<Self> for Bells {
     fn ticks(&self) -> &[i64] {
         self.ticks
     }
-}
 
-impl Liveness<Self> for Bells {
-    fn leads_to(&self) -> Vec<LeadsTo<Self>> {
+    fn liveness_properties(&self) -> Vec<LeadsTo<Self>> {
         let claim = || LeadsTo { name: "it ends", from: |_| false, to: |_| true, allowed_forever: |_| true };
         std::iter::repeat_with(claim).take(self.claims).collect()
     }
@@ -267,7 +259,7 @@ fn a_request_that_changes_only_the_history_is_enough() {
 #[test]
 fn a_clock_that_is_read_must_move() {
     let spec = bells(Habit::RingsLater);
-    assert_fails(&spec, limits(1), &["the clock that the steps read moves", "`Environment::ticks`"]);
+    assert_fails(&spec, limits(1), &["the clock that the steps read moves", "`Spec::ticks`"]);
     assert_fails(&Bells { ticks: &[1], ..spec }, limits(1), &[QUIET]);
     assert_passes(&Bells { ticks: &[1], properties: Vec::new, ..spec }, limits(1));
     let without_ticks = Limits { ticks: Some(0), ..limits(1) };
@@ -303,7 +295,7 @@ fn a_step_is_oversized_only_if_it_would_not_fit_into_an_empty_network() {
 fn each_choice_of_the_first_start_is_explored() {
     let spec = bells(Habit::ChoosesAtStart(3));
     let without_crashes = Limits { crashes: Some(0), ..limits(1) };
-    assert_fails(&spec, without_crashes, &["undeclared choices", "`Environment::makes_choices`"]);
+    assert_fails(&spec, without_crashes, &["undeclared choices", "`Spec::makes_choices`"]);
     assert_fails(&Bells { makes_choices: true, ..spec }, without_crashes, &[QUIET]);
     let many = Bells { makes_choices: true, ..bells(Habit::ChoosesAtStart(1000)) };
     assert_fails(&many, without_crashes, &["more than 4096 combinations", "`Waiver::FirstStart`"]);

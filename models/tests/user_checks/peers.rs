@@ -134,12 +134,6 @@ impl Spec for Peers {
         self.waivers
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, reductions: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for Peers {
     fn initial_states(&self) -> Vec<InitialState<Self>> {
         let disk = |is_marked| {
             let mut disk = Image::default();
@@ -159,9 +153,7 @@ impl Environment<Self> for Peers {
     fn makes_choices(&self) -> bool {
         self.habit == Habit::DrawsEpoch
     }
-}
 
-impl ReductionClaims<Self> for Peers {
     fn is_symmetric(&self) -> bool {
         self.habit == Habit::FailsIfMarked
     }

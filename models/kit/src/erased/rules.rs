@@ -7,7 +7,7 @@ use crate::basics::{Bounds, Kind, Remarks};
 use crate::coverage::{Coverage, StepFacts};
 use crate::fairness::{Fairness, LeadsTo, fairness_class};
 use crate::replay::crash_effects;
-use crate::spec::{Claim, MessageOf, PhaseLabel, RequestOf, Shown, Spec, TimerOf, Waiver, all_leads_to};
+use crate::spec::{Claim, MessageOf, PhaseLabel, RequestOf, Shown, Spec, TimerOf, Waiver};
 use crate::symmetry::Renaming;
 use crate::world::{
     Action, ActionOf, Limits, Refused, Rules, Script, Successor, Withheld, bounds, count_withheld,
@@ -181,12 +181,12 @@ impl<S: Spec> Rules<S> {
 
     /// Computes [`Step::resets`] from the `timers` that `action` has set.
     fn resets(&self, action: &ActionOf<S>, timers: impl Iterator<Item = TimerOf<S>>) -> Vec<(u64, Fairness)> {
-        let liveness = self.spec().extensions().liveness;
+        let spec = self.spec();
         let mut resets = Vec::new();
         let Some(id) = action.node() else { return resets };
-        for timer in timers.filter(|timer| !liveness.expires_despite_resets(id, timer)) {
+        for timer in timers.filter(|timer| !spec.expires_despite_resets(id, timer)) {
             let expiry: ActionOf<S> = Action::Fire(id, timer, Script::new());
-            resets.push((fairness_class(&expiry), liveness.fairness(&expiry)));
+            resets.push((fairness_class(&expiry), spec.fairness(&expiry)));
         }
         resets
     }
@@ -312,9 +312,7 @@ impl<S: Spec> AnyRules for Rules<S> {
         let mut count_if_fair = |action: &ActionOf<S>, bound| {
             // Don't count a withheld `Duplicate`. Fairness requires that a message is eventually delivered,
             // not that it is duplicated.
-            if !matches!(action, Action::Duplicate(..))
-                && self.spec().extensions().liveness.fairness(action) != Fairness::Unfair
-            {
+            if !matches!(action, Action::Duplicate(..)) && self.spec().fairness(action) != Fairness::Unfair {
                 count_withheld(fair, bound);
             }
         };
@@ -326,7 +324,7 @@ impl<S: Spec> AnyRules for Rules<S> {
                     resets: self.resets(action, applied.timers_set()),
                     next: AnyWorld::new(applied.world),
                     action: AnyAction::of::<S>(action),
-                    fairness: self.spec().extensions().liveness.fairness(action),
+                    fairness: self.spec().fairness(action),
                     class: fairness_class(action),
                 }),
                 Err(Refused::Bound(bound)) => {
@@ -341,10 +339,9 @@ impl<S: Spec> AnyRules for Rules<S> {
 
     fn withheld_steps(&self, world: &AnyWorld) -> Vec<WithheldStep> {
         let world = world.typed::<S>();
-        let extensions = self.spec().extensions();
         let mut steps = Vec::new();
         let mut add = |action: &ActionOf<S>, bound| {
-            if extensions.liveness.fairness(action) != Fairness::Unfair {
+            if self.spec().fairness(action) != Fairness::Unfair {
                 steps.push(WithheldStep {
                     action: AnyAction::of::<S>(action),
                     class: fairness_class(action),
@@ -363,7 +360,7 @@ impl<S: Spec> AnyRules for Rules<S> {
         }
         for (id, node) in world.ids().zip(world.nodes()) {
             for (timer, _) in node.ledger.timers().iter() {
-                if !extensions.environment.can_expire(id, &timer) {
+                if !self.spec().can_expire(id, &timer) {
                     add(&Action::Fire(id, timer, Script::new()), "can_expire");
                 }
             }
@@ -428,7 +425,7 @@ impl<S: Spec> AnyRules for Rules<S> {
 
     fn claims(&self) -> Vec<Box<dyn AnyClaim>> {
         let mut claims: Vec<Box<dyn AnyClaim>> = Vec::new();
-        for claim in all_leads_to(self.spec()) {
+        for claim in self.spec().liveness_properties() {
             claims.push(Box::new(claim));
         }
         claims
@@ -447,7 +444,7 @@ impl<S: Spec> AnyRules for Rules<S> {
     }
 
     fn message_text(&self, message: &AnyValue) -> String {
-        self.spec().extensions().rendering.show(&Shown::Message(message.typed()))
+        self.spec().show(&Shown::Message(message.typed()))
     }
 
     fn action_text(&self, world: &AnyWorld, action: &AnyAction) -> String {
@@ -463,7 +460,7 @@ impl<S: Spec> AnyRules for Rules<S> {
     }
 
     fn keeps_equal_messages(&self) -> bool {
-        self.spec().extensions().environment.keeps_equal_messages()
+        self.spec().keeps_equal_messages()
     }
 
     fn describe_world(&self, world: &AnyWorld) -> String {
@@ -472,7 +469,7 @@ impl<S: Spec> AnyRules for Rules<S> {
 
     fn summary(&self, world: &AnyWorld, id: NodeId) -> String {
         let Some(node) = world.typed::<S>().node(id) else { return String::new() };
-        self.spec().extensions().rendering.summary(&node.machine)
+        self.spec().summary(&node.machine)
     }
 
     fn machine_text(&self, world: &AnyWorld, id: NodeId) -> String {
@@ -481,7 +478,7 @@ impl<S: Spec> AnyRules for Rules<S> {
     }
 
     fn phase_label(&self, world: &AnyWorld, id: NodeId) -> Option<PhaseLabel> {
-        self.spec().extensions().rendering.phase_label(&world.typed::<S>().node(id)?.machine)
+        self.spec().phase_label(&world.typed::<S>().node(id)?.machine)
     }
 
     fn crash_effects(&self, world: &AnyWorld, id: NodeId, kept: usize) -> Vec<String> {

@@ -213,7 +213,7 @@ impl StaterightModel {
     /// A model that is explored up to the first violation. Its one property, `"safe"`, stands for all safety
     /// properties of the rules.
     ///
-    /// If the spec [claims symmetry](crate::spec::ReductionClaims::is_symmetric), this function explores the world once to
+    /// If the spec [claims symmetry](crate::spec::Spec::is_symmetric), this function explores the world once to
     /// verify that claim. The model does not use symmetry if the claim is false, or if the world has over 100,000 states.
     /// A [`WorldCheck`](super::WorldCheck) [on stateright](crate::check::Check::on_stateright) has no such limit.
     #[must_use]

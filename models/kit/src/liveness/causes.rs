@@ -38,7 +38,7 @@ pub(super) fn omitted_actions(
         if !taken.contains(&class) && reset.contains(&class) {
             lines.push(format!(
                 "`{action}` never happens in the cycle, which sets that timer anew. \
-                 If it expires all the same, name it in `Liveness::expires_despite_resets`"
+                 If it expires all the same, name it in `Spec::expires_despite_resets`"
             ));
         }
     }

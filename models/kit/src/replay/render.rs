@@ -56,7 +56,7 @@ impl<S: Spec> Rules<S> {
 
     /// The summary of a machine, or its `Debug` output if the spec has no summary.
     pub(crate) fn machine_text(&self, machine: &S::Machine) -> String {
-        let summary = self.spec().extensions().rendering.summary(machine);
+        let summary = self.spec().summary(machine);
         if summary.is_empty() { format!("{machine:?}") } else { summary }
     }
 
@@ -225,14 +225,14 @@ fn describe_action<S: Spec>(spec: &S, world: &World<S>, action: &ActionOf<S>) ->
         }
         Action::Drop(envelope) => format!("{} (lost)", envelope_text(spec, envelope)),
         Action::Fire(id, timer, _) => {
-            format!("{id}: timer {}", spec.extensions().rendering.show(&Shown::Timer(*timer)))
+            format!("{id}: timer {}", spec.show(&Shown::Timer(*timer)))
         }
         Action::Request(id, request, _) => {
-            format!("{id}: asked to {}", spec.extensions().rendering.show(&Shown::Request(request)))
+            format!("{id}: asked to {}", spec.show(&Shown::Request(request)))
         }
         Action::Flush(id) => {
             let record = node(id).and_then(|node| node.pending_records().next());
-            let record = record.map(|record| spec.extensions().rendering.show(&Shown::Record(record)));
+            let record = record.map(|record| spec.show(&Shown::Record(record)));
             format!("{id}: durable: {}", record.unwrap_or_else(|| "nothing".to_owned()))
         }
         Action::Inbox(id, _) => {
@@ -263,9 +263,7 @@ fn describe_action<S: Spec>(spec: &S, world: &World<S>, action: &ActionOf<S>) ->
 /// Describes a `WrongStart` action: the operator's mistake, and whether recovery accepted the disk.
 fn wrong_start<S: Spec>(spec: &S, id: NodeId, node: &Node<S>, mistake: Mistake) -> String {
     let lost = crash_effects(spec, node, 0).pop().map(|lost| format!(", {lost}")).unwrap_or_default();
-    let found =
-        catch_panic(|| spec.extensions().environment.wrong_start(id, mistake, node.disk(), node.applied))
-            .flatten();
+    let found = catch_panic(|| spec.wrong_start(id, mistake, node.disk(), node.applied)).flatten();
     let answer = match found.map(|found| found.recovered) {
         Some(Ok(_)) => "accepted".to_owned(),
         Some(Err(why)) => format!("refused, so started again with its own disk: {why}"),
@@ -275,26 +273,20 @@ fn wrong_start<S: Spec>(spec: &S, id: NodeId, node: &Node<S>, mistake: Mistake) 
 }
 
 fn envelope_text<S: Spec>(spec: &S, envelope: &Envelope<MessageOf<S>>) -> String {
-    format!(
-        "{} -> {}: {}",
-        envelope.from,
-        envelope.to,
-        spec.extensions().rendering.show(&Shown::Message(&envelope.message))
-    )
+    format!("{} -> {}: {}", envelope.from, envelope.to, spec.show(&Shown::Message(&envelope.message)))
 }
 
 /// Describes an entry of a node's inbox.
 fn inbox_text<S: Spec>(spec: &S, owed: &PendingInputOf<S>) -> String {
     match owed {
         PendingInput::Request(request) => {
-            format!("responds: {}", spec.extensions().rendering.show(&Shown::Request(request)))
+            format!("responds: {}", spec.show(&Shown::Request(request)))
         }
         PendingInput::Loopback(message) => {
-            format!("hears itself: {}", spec.extensions().rendering.show(&Shown::Message(message)))
+            format!("hears itself: {}", spec.show(&Shown::Message(message)))
         }
         PendingInput::Loaded { log, from, entries } => {
-            let entries: Vec<_> =
-                entries.iter().map(|entry| spec.extensions().rendering.show(&Shown::Entry(entry))).collect();
+            let entries: Vec<_> = entries.iter().map(|entry| spec.show(&Shown::Entry(entry))).collect();
             format!("read back from {log}, {from} and on: [{}]", entries.join(", "))
         }
     }
@@ -324,7 +316,7 @@ fn held_text<S: Spec>(
 ) -> String {
     match held {
         PendingEffect::Record(record) => {
-            format!("write: {}", spec.extensions().rendering.show(&Shown::Record(record)))
+            format!("write: {}", spec.show(&Shown::Record(record)))
         }
         PendingEffect::Output(output) => output_text(spec, output),
     }
@@ -333,13 +325,13 @@ fn held_text<S: Spec>(
 fn output_text<S: Spec>(spec: &S, output: &OutputOf<S::Machine>) -> String {
     match output {
         Output::Send { to, message } => {
-            format!("-> {to}: {}", spec.extensions().rendering.show(&Shown::Message(message)))
+            format!("-> {to}: {}", spec.show(&Shown::Message(message)))
         }
         Output::Loopback(message) => {
-            format!("-> itself: {}", spec.extensions().rendering.show(&Shown::Message(message)))
+            format!("-> itself: {}", spec.show(&Shown::Message(message)))
         }
         Output::Notify(notice) => {
-            format!("tells {}", spec.extensions().rendering.show(&Shown::Notice(notice)))
+            format!("tells {}", spec.show(&Shown::Notice(notice)))
         }
         Output::Load { log, from, upto } => format!("reads {log}, {from} to {upto}"),
     }

@@ -150,7 +150,7 @@ impl<S: Simulated> AnySimulated for Rules<S> {
     }
 
     fn reads_clocks(&self) -> bool {
-        !self.spec().extensions().environment.ticks().is_empty()
+        !self.spec().ticks().is_empty()
     }
 
     fn detection_time(&self) -> Duration {
@@ -260,7 +260,7 @@ impl<S: Simulated> AnySimulated for Rules<S> {
     }
 
     fn fill_in_choices(&self, world: &AnyWorld, action: &mut AnyAction, draw: &mut dyn FnMut(u32) -> u32) {
-        if !self.spec().extensions().environment.makes_choices() {
+        if !self.spec().makes_choices() {
             return;
         }
         let mut typed = action.typed::<S>();

@@ -63,7 +63,7 @@ pub struct FaultModel {
     /// [detection times](super::Simulated::detection_time) apart. In any case, the rate of a clock is off by at most 10%.
     pub largest_clock_step: Option<Duration>,
     /// Whether operators start nodes with the wrong disk or the wrong configuration, as far as
-    /// [`Environment::survives_wrong_start`](crate::spec::Environment::survives_wrong_start) allows it.
+    /// [`Spec::survives_wrong_start`](crate::spec::Spec::survives_wrong_start) allows it.
     pub wrong_starts: bool,
     /// The slowest write with which the protocol must still make progress if every write stays that slow. With `None`,
     /// disks are fast once the faults end.

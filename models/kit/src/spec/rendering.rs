@@ -4,28 +4,6 @@ use quorate::machine::RecordOf;
 
 use super::{EntryOf, MessageOf, NoticeOf, RequestOf, Spec, TimerOf};
 
-/// How traces and sequence diagrams show a protocol. By default they use `Debug`.
-pub trait Rendering<S: Spec> {
-    /// A machine in a few words (its role, its term): shown in traces where it changes. Without a summary, each step
-    /// shows the fields that it has changed, by `Debug`.
-    fn summary(&self, machine: &S::Machine) -> String {
-        let _ = machine;
-        String::new()
-    }
-
-    /// The phase of a machine (its role and its term), for drawings: a phase has one colour and this label in
-    /// the lane of its node. `None` where there are no phases.
-    fn phase_label(&self, machine: &S::Machine) -> Option<PhaseLabel> {
-        let _ = machine;
-        None
-    }
-
-    /// A message, a record or the like in a few words, for traces.
-    fn show(&self, shown: &Shown<'_, S>) -> String {
-        shown.debug()
-    }
-}
-
 /// A phase of a machine, as drawings show it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PhaseLabel {

@@ -8,7 +8,7 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Waiver {
-    /// Steps read the clock, but it never moves: the world has no [`ticks`](super::Environment::ticks), or its limits allow none. Nothing that depends on the time is explored.
+    /// Steps read the clock, but it never moves: the world has no [`ticks`](super::Spec::ticks), or its limits allow none. Nothing that depends on the time is explored.
     FrozenClock,
     /// Steps send messages to ids that the world lacks, such as clients. Those messages are lost.
     UnknownReceivers,
@@ -33,7 +33,7 @@ pub enum Waiver {
     /// states. Raft does that, and so does every machine built on Raft. Such a world cannot show that the
     /// right messages are admitted.
     Admission,
-    /// A search relies on the [claim of symmetry](super::ReductionClaims::is_symmetric) without verifying it. That saves time,
+    /// A search relies on the [claim of symmetry](super::Spec::is_symmetric) without verifying it. That saves time,
     /// but a false claim can then hide a bug or report one that does not exist. Use it only if another run verifies the claim.
     TrustedSymmetry,
 }

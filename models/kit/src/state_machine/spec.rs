@@ -18,10 +18,7 @@ use super::typed::{Definition, Moment};
 use super::{DETERMINISTIC, REPLICAS_AGREE, SNAPSHOTS_PRESERVE_BEHAVIOUR, simulation};
 use crate::check::{Bounds, Kind};
 use crate::node::ImageOf;
-use crate::spec::{
-    Claim, Environment, Extensions, InitialState, Observation, Property, Rendering, Shown, Spec, Waiver,
-    ensure,
-};
+use crate::spec::{Claim, InitialState, Observation, Property, Shown, Spec, Waiver, ensure};
 use crate::world::{Limits, World};
 
 /// The world's own crashes and duplicates are off. The `System` node models faults itself, as `Move`s that
@@ -224,12 +221,6 @@ impl Spec for ModelSpec {
         &[Waiver::Repetition]
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, rendering: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for ModelSpec {
     /// The replicas start with disks on which they have already registered with each other, so the simulation
     /// skips that bootstrap.
     fn initial_states(&self) -> Vec<InitialState<Self>> {
@@ -258,9 +249,7 @@ impl Environment<Self> for ModelSpec {
     fn ticks(&self) -> &[i64] {
         if self.cluster.is_some() { &[1_000_000] } else { &[] }
     }
-}
 
-impl Rendering<Self> for ModelSpec {
     /// A trace prints the summary whenever it changes, so we keep it short, and add the full state only if a
     /// property is violated.
     fn summary(&self, machine: &Node) -> String {

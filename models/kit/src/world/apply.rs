@@ -223,9 +223,7 @@ impl<S: Spec> Rules<S> {
         }
         let World { nodes, ghost_state, .. } = world;
         let Some(place) = nodes.get_mut(node_index(id)) else { return };
-        if let Some((mut node, history)) =
-            self.spec.extensions().reductions.canonicalize(id, place, ghost_state)
-        {
+        if let Some((mut node, history)) = self.spec.canonicalize(id, place, ghost_state) {
             node.keeps_send_order = place.keeps_send_order;
             *place = Arc::new(Frozen::new(node));
             *ghost_state = Arc::new(GhostState::new(history));
@@ -244,17 +242,13 @@ impl<S: Spec> Rules<S> {
                 .get(node_index(envelope.to))
                 .filter(|_| [envelope.to, envelope.from].contains(&touched));
             !receiver.is_some_and(|receiver| {
-                self.spec.extensions().reductions.is_without_effect(
-                    receiver,
-                    envelope.from,
-                    &envelope.message,
-                )
+                self.spec.is_without_effect(receiver, envelope.from, &envelope.message)
             })
         });
     }
 
     fn tick(&self, world: &mut World<S>, id: NodeId, by: i64) -> Result<(), Refused> {
-        let ticks = self.spec.extensions().environment.ticks();
+        let ticks = self.spec.ticks();
         check_possible(ticks.contains(&by) || (self.is_simulation && !ticks.is_empty()))?;
         let mut node = world.node(id).map(|node| (**node).clone()).ok_or(Refused::Impossible)?;
         node.now = Time(node.now.0.checked_add_signed(by).ok_or(Refused::Impossible)?);

@@ -34,7 +34,7 @@ impl<S: Spec> Rules<S> {
         input: impl Fn() -> InputOf<S::Machine>,
         mut each: impl FnMut(Script),
     ) {
-        if !self.spec.extensions().environment.makes_choices() {
+        if !self.spec.makes_choices() {
             return each(Script::new());
         }
         let input = input();

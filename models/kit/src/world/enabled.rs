@@ -52,13 +52,13 @@ impl<S: Spec> Rules<S> {
         if world.violated_property.is_some() {
             return;
         }
-        if losses && self.spec.extensions().environment.loses_messages() {
+        if losses && self.spec.loses_messages() {
             actions.extend(world.network.iter().map(|envelope| Action::Drop(envelope.clone())));
         }
         self.add_message_actions(world, actions, withheld, scripts_max);
         for (id, node) in world.ids().zip(world.nodes()) {
             for (timer, _) in node.ledger.timers().iter() {
-                if !self.spec.extensions().environment.can_expire(id, &timer) {
+                if !self.spec.can_expire(id, &timer) {
                     count_withheld(withheld, "can_expire");
                     continue;
                 }
@@ -98,11 +98,8 @@ impl<S: Spec> Rules<S> {
         for flying in world.network.messages() {
             let envelope = flying.envelope();
             let Some(node) = world.node(envelope.to) else { continue };
-            let admitting = if self.spec.extensions().environment.makes_choices() {
-                self.node_after_admission(node, flying)
-            } else {
-                None
-            };
+            let admitting =
+                if self.spec.makes_choices() { self.node_after_admission(node, flying) } else { None };
             let node = admitting.as_ref().unwrap_or(node);
             let input = || Input::Message { from: envelope.from, message: envelope.message.clone() };
             self.for_each_script(node, scripts_max, input, |script| {
@@ -165,7 +162,7 @@ impl<S: Spec> Rules<S> {
         for kept in node.crash_points() {
             if !more {
                 count_withheld(withheld, "crashes");
-            } else if self.spec.extensions().environment.makes_choices() {
+            } else if self.spec.makes_choices() {
                 for script in self.restart_scripts(id, node, kept, scripts_max).iter() {
                     actions.push(Action::Crash(id, kept, script.clone()));
                 }
@@ -223,11 +220,8 @@ impl<S: Spec> Rules<S> {
                 count_withheld(withheld, "wrong_starts");
                 continue;
             }
-            let reborn = if self.spec.extensions().environment.makes_choices() {
-                self.node_after_wrong_start(id, node, mistake)
-            } else {
-                None
-            };
+            let reborn =
+                if self.spec.makes_choices() { self.node_after_wrong_start(id, node, mistake) } else { None };
             self.for_each_script(
                 reborn.as_ref().unwrap_or(node),
                 scripts_max,
@@ -245,7 +239,7 @@ impl<S: Spec> Rules<S> {
         withheld: &mut Withheld,
     ) {
         let more = self.limits.ticks.is_none_or(|most| world.spent.ticks < most);
-        for by in self.spec.extensions().environment.ticks() {
+        for by in self.spec.ticks() {
             if more {
                 actions.push(Action::Tick(id, *by));
             } else {
@@ -261,16 +255,15 @@ impl<S: Spec> Rules<S> {
         world: &World<S>,
         visit: &mut dyn FnMut(&ActionOf<S>, &'static str),
     ) {
-        let environment = self.spec.extensions().environment;
         let is_spent = |spent, limit: Option<u64>| limit.is_some_and(|most| spent >= most);
         for (id, node) in world.ids().zip(world.nodes()) {
             for (timer, _) in node.ledger.timers().iter() {
-                if !environment.can_expire(id, &timer) {
+                if !self.spec.can_expire(id, &timer) {
                     visit(&Action::Fire(id, timer, Script::new()), "can_expire");
                 }
             }
             if is_spent(world.spent.ticks, self.limits.ticks) {
-                for by in environment.ticks() {
+                for by in self.spec.ticks() {
                     visit(&Action::Tick(id, *by), "ticks");
                 }
             }
@@ -300,7 +293,7 @@ impl<S: Spec> Rules<S> {
         action: &mut ActionOf<S>,
         draw: &mut dyn FnMut(u32) -> u32,
     ) {
-        if !self.spec.extensions().environment.makes_choices() {
+        if !self.spec.makes_choices() {
             return;
         }
         let Some(node) = action.node().and_then(|id| Some((id, world.node(id)?))) else { return };

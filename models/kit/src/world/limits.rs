@@ -128,8 +128,8 @@ pub struct Spent {
 pub(crate) fn bounds<S: Spec>(spec: &S, limits: &Limits) -> Bounds {
     let mut bounds = limits.to_bounds();
     bounds.insert("nodes", Some(spec.nodes() as u64));
-    bounds.extend(spec.extensions().environment.bounds());
-    if spec.extensions().environment.ticks().is_empty() {
+    bounds.extend(spec.bounds());
+    if spec.ticks().is_empty() {
         bounds.remove("ticks");
         bounds.remove("drift");
     }

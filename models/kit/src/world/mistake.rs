@@ -1,7 +1,7 @@
 //! Operator errors: a node is started with the wrong disk or the wrong configuration.
 //!
 //! All other faults leave the content of a disk intact. These do not, so each protocol defines what a node
-//! finds at such a start ([`Environment::wrong_start`](crate::spec::Environment::wrong_start)). A world offers
+//! finds at such a start ([`Spec::wrong_start`](crate::spec::Spec::wrong_start)). A world offers
 //! them only within a budget ([`Limits::wrong_starts`](super::Limits)).
 
 use quorate::durable::RecoverError;
@@ -114,7 +114,7 @@ impl<S: Spec> Rules<S> {
         let known = |node: &Node<S>| !matches!(self.found_by_mistake(id, node, mistake), Ok(None));
         mistake.is_applicable(id, world.nodes().len())
             && world.node(id).is_some_and(|node| known(node))
-            && self.spec.extensions().environment.survives_wrong_start(world, id, mistake)
+            && self.spec.survives_wrong_start(world, id, mistake)
     }
 
     /// Asks the spec which disk and machine the crashed node `left` ends up with after `mistake`. `None` if
@@ -126,7 +126,7 @@ impl<S: Spec> Rules<S> {
         mistake: Mistake,
     ) -> Result<Option<FoundState<S>>, Breach> {
         let left = self.after_crash(id, left)?.node;
-        catch_panic(|| self.spec.extensions().environment.wrong_start(id, mistake, left.disk(), left.applied))
+        catch_panic(|| self.spec.wrong_start(id, mistake, left.disk(), left.applied))
             .ok_or_else(Breach::recovery_panicked)
     }
 

@@ -7,8 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use super::Rules;
 use crate::spec::Spec;
 
-const MERGED: &str =
-    "equal messages in flight were merged into one; `Environment::keeps_equal_messages` keeps both";
+const MERGED: &str = "equal messages in flight were merged into one; `Spec::keeps_equal_messages` keeps both";
 const MERGED_IN_LEDGER: &str = "equal messages that waited for one fsync were merged into one, as in a real node; number them to keep both";
 
 #[derive(Default)]
@@ -49,6 +48,6 @@ impl<S: Spec> Rules<S> {
 
     /// Whether the network never loses a message. A simulation injects losses whatever the spec says.
     pub(crate) fn is_lossless(&self) -> bool {
-        !self.is_simulation && !self.spec.extensions().environment.loses_messages()
+        !self.is_simulation && !self.spec.loses_messages()
     }
 }

@@ -28,7 +28,7 @@ use crate::node::{Frozen, Node};
 use crate::spec::{InitialState, Spec, Waiver};
 
 /// The maximum number of actions in a prologue, the scripted actions that run before the search begins
-/// (`Environment::prologue`).
+/// (`Spec::prologue`).
 const PROLOGUE_ACTIONS: usize = 256;
 /// The maximum number of rounds in which `settled` flushes records and delivers loopbacks.
 const SETTLING_ROUNDS: usize = 64;
@@ -56,7 +56,7 @@ enum Counting {
 }
 
 impl<S: Spec> Rules<S> {
-    /// The initial worlds. In the first of each [initial state](crate::spec::Environment::initial_states), all nodes are started, all
+    /// The initial worlds. In the first of each [initial state](crate::spec::Spec::initial_states), all nodes are started, all
     /// records durable, all loopbacks delivered, and the prologue is done. See [`Waiver::FirstStart`] for those that follow.
     ///
     /// If the choices of the first start have more than 4,096 combinations, one world violates a property, so that a search fails.
@@ -76,7 +76,7 @@ impl<S: Spec> Rules<S> {
             return worlds;
         }
         let mut known: BTreeSet<_> = worlds.iter().map(World::fingerprint).collect();
-        for origin in self.spec.extensions().environment.initial_states() {
+        for origin in self.spec.initial_states() {
             for world in self.worlds_of_first_start(self.recovered(origin, counting)) {
                 worlds.extend(known.insert(world.fingerprint()).then_some(world));
             }
@@ -117,11 +117,10 @@ impl<S: Spec> Rules<S> {
 
     /// Whether the first `Start` step of some node makes a choice that worlds explore.
     pub(crate) fn chooses_at_first_start(&self) -> bool {
-        let environment = self.spec.extensions().environment;
-        if !environment.makes_choices() || self.waives(Waiver::FirstStart) {
+        if !self.spec.makes_choices() || self.waives(Waiver::FirstStart) {
             return false;
         }
-        for state in environment.initial_states() {
+        for state in self.spec.initial_states() {
             for node in self.recovered(state, Counting::All).nodes() {
                 if !self.choice_ranges(node, &Input::Start, &[]).is_empty() {
                     return true;
@@ -140,7 +139,7 @@ impl<S: Spec> Rules<S> {
     fn picked_world(&self, number: u16, counting: Counting) -> Option<World<S>> {
         let mut draw = digits_of(number);
         let leaves_effects_pending = draw(2) == 1;
-        let states = self.spec.extensions().environment.initial_states();
+        let states = self.spec.initial_states();
         let index = draw(u32::try_from(states.len()).ok()?.max(1));
         let mut started = self.recovered(states.into_iter().nth(index as usize)?, counting);
         for id in started.ids() {
@@ -162,7 +161,7 @@ impl<S: Spec> Rules<S> {
 
     fn usual_worlds(&self, counting: Counting) -> Vec<World<S>> {
         let mut worlds = Vec::new();
-        for origin in self.spec.extensions().environment.initial_states() {
+        for origin in self.spec.initial_states() {
             let mut world = self.recovered(origin, counting);
             for id in world.ids() {
                 // If the `Start` step exceeds one of the spec's bounds, the node stays recovered but unstarted.
@@ -313,7 +312,7 @@ impl<S: Spec> Rules<S> {
         let obstacle = loop {
             let mut offered = Vec::new();
             self.actions(&world, &mut offered, &mut Withheld::default());
-            let Some(action) = self.spec.extensions().environment.prologue(&world, &offered) else {
+            let Some(action) = self.spec.prologue(&world, &offered) else {
                 return world;
             };
             if taken == PROLOGUE_ACTIONS {

@@ -11,7 +11,7 @@
 //! - Messages without effect are removed from both.
 //!
 //! So covered worlds need not be visited if properties and requests look only at nodes, history and number of
-//! requests ([`ReductionClaims::faults_are_invisible`](crate::spec::ReductionClaims::faults_are_invisible)).
+//! requests ([`Spec::faults_are_invisible`](crate::spec::Spec::faults_are_invisible)).
 //! Two reductions follow:
 //! - **Late losses.** Losing a message leads to a covered world, so we don't explore a loss by itself. But
 //!   the limit on messages in flight can withhold an action from the covering world that would fit in the
@@ -35,12 +35,12 @@
 //!   counted requests.
 //! - Before the crash, others can only observe the immediate effects of the waiting node. So the node itself
 //!   may still take steps if they can make it send
-//!   ([`ReductionClaims::sends_before_persist`](crate::spec::ReductionClaims::sends_before_persist)), and
+//!   ([`Spec::sends_before_persist`](crate::spec::Spec::sends_before_persist)), and
 //!   requests are always tried.
 //!
 //! This needs more than invisible faults: neither properties nor requests may compare the state of one node
 //! with actions of others
-//! ([`ReductionClaims::flushes_atomically`](crate::spec::ReductionClaims::flushes_atomically)).
+//! ([`Spec::flushes_atomically`](crate::spec::Spec::flushes_atomically)).
 //!
 //! # Unbounded networks
 //! If neither duplicates nor messages in flight are limited, a delivery is the same as a duplication followed
@@ -130,10 +130,7 @@ impl<S: Spec> Rules<S> {
             if flushes_atomically {
                 acted.world.silent_node = action.node().filter(|_| is_silent::<S>(world, &acted, &action));
                 let goes_on = world.silent_node.is_some() && acted.world.silent_node.is_some();
-                if goes_on
-                    && !self.spec.extensions().reductions.sends_before_persist()
-                    && !has_lasting_effect::<S>(&action)
-                {
+                if goes_on && !self.spec.sends_before_persist() && !has_lasting_effect::<S>(&action) {
                     continue;
                 }
             }
@@ -164,7 +161,7 @@ impl<S: Spec> Rules<S> {
 
     /// Whether the reduction "Atomic flushes" (see the module header) is in use.
     fn flushes_atomically(&self) -> bool {
-        self.atomic_flushes && self.late_losses && self.spec.extensions().reductions.flushes_atomically()
+        self.atomic_flushes && self.late_losses && self.spec.flushes_atomically()
     }
 
     /// The successor in which all pending records of the silent node `id` become durable, with no other

@@ -284,7 +284,7 @@ impl<S: Spec> Rules<S> {
                 tally.counter_ids(&self.spec, &event, (&before.machine, &last.after.machine), outputs);
         }
         if course.refused {
-            tally.add_refused_start(&self.spec.extensions().coverage.vocabulary(), &mut course.counter_ids);
+            tally.add_refused_start(&self.spec.vocabulary(), &mut course.counter_ids);
         }
         Ok(Arc::new(course))
     }
@@ -362,7 +362,7 @@ impl<S: Spec> Rules<S> {
     /// Prepares the crashed node `left` for recovery, by adding the spec's `record_at_crash` (if any) to its
     /// disk.
     pub(super) fn after_crash<'n>(&self, id: NodeId, left: &'n Node<S>) -> Result<Crashed<'n, S>, Breach> {
-        let record = catch_panic(|| self.spec.extensions().environment.record_at_crash(id, left.disk()));
+        let record = catch_panic(|| self.spec.record_at_crash(id, left.disk()));
         let Some(record) = record.ok_or_else(Breach::recovery_panicked)? else {
             return Ok(Crashed { node: Cow::Borrowed(left), is_first_start: left.disk().is_empty() });
         };
@@ -389,7 +389,7 @@ impl<S: Spec> Rules<S> {
 
 /// A node between its crash and its recovery.
 pub(super) struct Crashed<'n, S: Spec> {
-    /// The node, with the [record of the crash](crate::spec::Environment::record_at_crash) on its disk.
+    /// The node, with the [record of the crash](crate::spec::Spec::record_at_crash) on its disk.
     pub(super) node: Cow<'n, Node<S>>,
     /// Whether the disk is empty apart from that record, so that the node starts as a new one.
     is_first_start: bool,
@@ -453,7 +453,7 @@ impl<S: Spec> StepRunner<'_, S> {
             // The message was rejected, but `admit_message` takes `&mut self` and may have changed the
             // machine. So we still check the node and keep its new state.
             Some(false) => {
-                if let Some(bound) = self.rules.spec.extensions().environment.exceeded_bound(&node.machine) {
+                if let Some(bound) = self.rules.spec.exceeded_bound(&node.machine) {
                     return Err(Refused::Bound(bound));
                 }
                 self.step.is_dropped = true;
@@ -484,14 +484,14 @@ impl<S: Spec> StepRunner<'_, S> {
             self.note_panic();
             return Ok(());
         };
-        if !choice_ranges.is_empty() && !spec.extensions().environment.makes_choices() {
+        if !choice_ranges.is_empty() && !spec.makes_choices() {
             broken = Some(Breach::undeclared_choices(&choice_ranges));
         }
-        if let Some(bound) = spec.extensions().environment.exceeded_bound(&node.machine) {
+        if let Some(bound) = spec.exceeded_bound(&node.machine) {
             return Err(Refused::Bound(bound));
         }
         node.sort_held_sends();
-        if spec.extensions().environment.ticks().is_empty() {
+        if spec.ticks().is_empty() {
             node.clear_due_times();
         }
         self.facts.has_read_clock |= stepped.has_read_clock.get();
@@ -593,8 +593,7 @@ impl<S: Spec> StepRunner<'_, S> {
         let spec = &self.rules.spec;
         match output {
             Output::Send { to, message }
-                if node_index(*to) < spec.nodes()
-                    && spec.extensions().environment.is_connected(self.id, *to) =>
+                if node_index(*to) < spec.nodes() && spec.is_connected(self.id, *to) =>
             {
                 self.send(&node.machine, *to, message);
             }
@@ -602,8 +601,7 @@ impl<S: Spec> StepRunner<'_, S> {
             Output::Loopback(message) => {
                 let first_read =
                     node.inbox.iter().position(|owed| matches!(owed, PendingInput::Loaded { .. }));
-                let overtaken =
-                    first_read.filter(|_| spec.extensions().environment.loopbacks_overtake_reads());
+                let overtaken = first_read.filter(|_| spec.loopbacks_overtake_reads());
                 node.inbox
                     .insert(overtaken.unwrap_or(node.inbox.len()), PendingInput::Loopback(message.clone()));
             }
@@ -626,7 +624,7 @@ impl<S: Spec> StepRunner<'_, S> {
         let Some((adapted, origin)) = departure else { return self.note_panic() };
         let Some(message) = adapted else { return };
         // Only symmetry reduction uses the signature (a hash that ignores node ids), so skip it otherwise.
-        let signature = if *symmetric { spec.extensions().reductions.message_signature(&message) } else { 0 };
+        let signature = if *symmetric { spec.message_signature(&message) } else { 0 };
         let sent = Arc::new(InFlight::new(Envelope { from: self.id, to, message }, origin, signature));
         self.step.sends.push(match &mut self.interner {
             Some(interner) => interner.message::<S>(sent),

@@ -26,9 +26,7 @@ use super::rebuilding::{RECOVERED, check_recovered, recover};
 use crate::waivers::{self, without_symmetry};
 use quorate_check::check::Bounds;
 use quorate_check::node::{Frozen, ImageOf};
-use quorate_check::spec::{
-    self, Environment, Extensions, Observation, Property, ReductionClaims, Spec, Waiver,
-};
+use quorate_check::spec::{self, Observation, Property, Spec, Waiver};
 use quorate_check::world::{Action, ActionOf, World};
 
 without_symmetry!(Host, Event, Report, History);
@@ -256,12 +254,6 @@ impl Spec for DiskSpec {
         waivers::ON_RAFT
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, reductions: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for DiskSpec {
     fn prologue(&self, world: &World<Self>, offered: &[ActionOf<Self>]) -> Option<ActionOf<Self>> {
         let delivery = offered.iter().find(|action| matches!(action, Action::Deliver(..)));
         let step = offered.iter().find(|action| matches!(action, Action::Request(..)));
@@ -284,9 +276,7 @@ impl Environment<Self> for DiskSpec {
             ("faults", Some(self.max_faults)),
         ])
     }
-}
 
-impl ReductionClaims<Self> for DiskSpec {
     fn faults_are_invisible(&self) -> bool {
         true
     }

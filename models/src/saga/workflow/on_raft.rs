@@ -15,10 +15,7 @@ use quorate::saga::workflow::{Command, Engine, Notice, Request, Returned, Status
 use quorate::saga_on_raft::EngineOnRaft;
 use quorate_check::check::{Bounds, Level, by_level};
 use quorate_check::node::ImageOf;
-use quorate_check::spec::{
-    Environment, Event, Extensions, InitialState, Observation, Property, ReductionClaims, Spec, Waiver,
-    ensure,
-};
+use quorate_check::spec::{Event, InitialState, Observation, Property, Spec, Waiver, ensure};
 use quorate_check::world::{Action, ActionOf, Limits, World};
 
 use super::WorkflowSpec;
@@ -152,12 +149,6 @@ impl Spec for OnRaftSpec {
         waivers::ON_RAFT
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, reductions: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for OnRaftSpec {
     /// Begins with replicas that have registered with each other.
     fn initial_states(&self) -> Vec<InitialState<Self>> {
         let disk = |node| {
@@ -200,9 +191,7 @@ impl Environment<Self> for OnRaftSpec {
     fn bounds(&self) -> Bounds {
         Bounds::from([("terms", Some(MAX_TERM)), ("entries", Some(self.max_entries))])
     }
-}
 
-impl ReductionClaims<Self> for OnRaftSpec {
     fn faults_are_invisible(&self) -> bool {
         true
     }

@@ -11,9 +11,7 @@ use quorate::saga::workflow::{
 };
 use quorate::saga::{Action, Canonicalized, Event as Progress, StepId, StepSet};
 use quorate_check::node::{ImageOf, Node};
-use quorate_check::spec::{
-    Environment, Extensions, Observation, Property, ReductionClaims, Rendering, Shown, Spec, Waiver, ensure,
-};
+use quorate_check::spec::{Observation, Property, Shown, Spec, Waiver, ensure};
 use quorate_check::world::World;
 
 use super::check::SagaView;
@@ -106,20 +104,12 @@ impl Spec for PlanSpec {
         waivers::COMMON
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, reductions: self, rendering: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for PlanSpec {
     /// The engine's timer only makes it ask for the current time. `requests` already supplies each time that
     /// matters, so the timer need not expire.
     fn can_expire(&self, _: NodeId, (): &()) -> bool {
         false
     }
-}
 
-impl ReductionClaims<Self> for PlanSpec {
     fn faults_are_invisible(&self) -> bool {
         true
     }
@@ -156,9 +146,7 @@ impl ReductionClaims<Self> for PlanSpec {
         let log = CanonicalLog { machine, entries, index_offset };
         Some((with_canonical_log(id, node, (&[IDENTITY], JOURNAL), log)?, history))
     }
-}
 
-impl Rendering<Self> for PlanSpec {
     fn summary(&self, engine: &Engine) -> String {
         engine.sagas().next().map_or_else(|| "no saga".to_owned(), |saga| saga_text(&self.workflow, saga))
     }

@@ -19,7 +19,7 @@ use quorate::saga::{StepId, Version};
 use quorate_check::check::{Level, by_level};
 use quorate_check::liveness::{Fairness, LeadsTo};
 use quorate_check::node::ImageOf;
-use quorate_check::spec::{Event, Extensions, Liveness, Observation, Property, Spec, Waiver, ensure};
+use quorate_check::spec::{Event, Observation, Property, Spec, Waiver, ensure};
 use quorate_check::world::{Action, ActionOf, Limits, World};
 
 use super::polling::PAUSE;
@@ -282,8 +282,22 @@ impl Spec for SchedulingSpec {
         waivers::COMMON
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { liveness: self, ..Extensions::default() }
+    fn liveness_properties(&self) -> Vec<LeadsTo<Self>> {
+        vec![LeadsTo {
+            name: if self.has_hung_service { ISOLATED } else { SETTLES },
+            from: |world| world.machines().any(|engine| engine.sagas().next().is_some()),
+            to: self.goal(),
+            allowed_forever: |action| !matches!(action, Action::Crash(..)),
+        }]
+    }
+
+    /// Assumes that the application does its duty: it eventually answers each call, and sends a tick when the
+    /// engine asks for the time. These are the commands without a request id.
+    fn fairness(&self, action: &ActionOf<Self>) -> Fairness {
+        match action {
+            Action::Request(_, request, _) if request.command.id().is_none() => Fairness::Strong,
+            other => Fairness::default_for(other),
+        }
     }
 }
 
@@ -318,24 +332,4 @@ impl SchedulingSpec {
 
 fn all_sagas(world: &World<SchedulingSpec>, holds: fn(&Workflow) -> bool) -> bool {
     world.machines().flat_map(Engine::sagas).all(holds)
-}
-
-impl Liveness<Self> for SchedulingSpec {
-    fn leads_to(&self) -> Vec<LeadsTo<Self>> {
-        vec![LeadsTo {
-            name: if self.has_hung_service { ISOLATED } else { SETTLES },
-            from: |world| world.machines().any(|engine| engine.sagas().next().is_some()),
-            to: self.goal(),
-            allowed_forever: |action| !matches!(action, Action::Crash(..)),
-        }]
-    }
-
-    /// Assumes that the application does its duty: it eventually answers each call, and sends a tick when the
-    /// engine asks for the time. These are the commands without a request id.
-    fn fairness(&self, action: &ActionOf<Self>) -> Fairness {
-        match action {
-            Action::Request(_, request, _) if request.command.id().is_none() => Fairness::Strong,
-            other => Fairness::default_for(other),
-        }
-    }
 }

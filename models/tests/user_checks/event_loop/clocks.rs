@@ -123,12 +123,6 @@ impl Spec for Recovery {
         all
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for Recovery {
     fn ticks(&self) -> &[i64] {
         &[TICK]
     }

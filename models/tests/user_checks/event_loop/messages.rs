@@ -157,19 +157,11 @@ impl Spec for Link {
         self.waivers
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, liveness: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for Link {
     fn can_expire(&self, _: NodeId, (): &()) -> bool {
         self.can_expire
     }
-}
 
-impl Liveness<Self> for Link {
-    fn leads_to(&self) -> Vec<LeadsTo<Self>> {
+    fn liveness_properties(&self) -> Vec<LeadsTo<Self>> {
         let to = |world: &World<Self>| world.machines().any(|peer| peer.has_data);
         vec![LeadsTo { name: ARRIVES, from: |_| true, to, allowed_forever: |_| true }]
     }
@@ -223,7 +215,7 @@ fn a_timer_that_is_always_set_anew_need_not_expire() {
     for timers in [Fairness::Weak, Fairness::Strong] {
         checked(Link { timers, ..link(Habit::Plain) }, 3).assert_holds();
         let resets = Link { timers, ..link(Habit::Resets) };
-        let words = [ARRIVES, "`n0: timer ()` never happens", "`Liveness::expires_despite_resets`"];
+        let words = [ARRIVES, "`n0: timer ()` never happens", "`Spec::expires_despite_resets`"];
         let text = assert_fails(|| checked(resets, 3).assert_holds(), &words);
         assert!(!text.contains("the bound"), "{text}");
         assert!(!checked(Link { expires_despite_resets: Some(RECEIVER), ..resets }, 3).holds());

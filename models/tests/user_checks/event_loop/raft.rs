@@ -40,12 +40,6 @@ impl Spec for TwoVoters {
         Vec::new()
     }
 
-    fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, ..Extensions::default() }
-    }
-}
-
-impl Environment<Self> for TwoVoters {
     /// On an empty disk, a node would draw the id of its store.
     fn initial_states(&self) -> Vec<InitialState<Self>> {
         let disks = VOTERS.map(|me| {
