@@ -33,7 +33,10 @@ fn main() {
     let worlds = protocols().into_iter().flat_map(|protocol| protocol.checks);
     let reports: Vec<Report> = worlds.map(|world| explore(&*world)).collect();
     let states: u64 = reports.iter().map(|report| report.unique).sum();
-    println!("\nNo safety property is violated in {states} states, and each search was complete.");
+    println!(
+        "\nNo safety property is violated in {states} states, and each search was complete within its bounds."
+    );
+    println!("These worlds let equal messages in flight merge into one.");
     println!(
         "These were {} of {QUICK_WORLDS} worlds. `cargo verify` explores all, and also checks liveness.",
         reports.len()
@@ -71,6 +74,8 @@ fn explore(world: &dyn Check) -> Report {
     let Report { protocol, name, unique, seconds, .. } = report;
     let verdict = if report.holds() { "holds" } else { "FAILS" };
     println!("{protocol:<8} {name:<11} {verdict} {unique:>6} states {seconds:>5.1} s   {}", world.varies());
+    let bounds = report.bounds.iter().filter_map(|(name, most)| Some(format!("{name}={}", (*most)?)));
+    println!("{:<20} {}", "", Vec::from_iter(bounds).join(" "));
     // Premises are not judged here, because it suffices that some world of `cargo verify` meets each.
     // After a success, this call would list each liveness claim as not judged. `main` says that once for all.
     if !report.holds() {

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may fail loudly")]
 
 use quorate_check::prelude::*;
-use quorate_check::world::{Action, Mistake, Rules, Script};
+use quorate_check::world::{Action, CrashPoint, Mistake, Rules, Script};
 use quorate_models::crdt::CrdtSpec;
 
 const NODE: NodeId = NodeId(0);
@@ -75,7 +75,7 @@ fn each_crash_before_the_first_write_leads_to_a_first_start() {
     let mut world = rules.initial_worlds().pop().unwrap();
     for run in 1..=2 {
         assert!(world.node(NODE).unwrap().disk().get(FORMAT).is_none());
-        world = rules.apply(&world, &Action::Crash(NODE, 0, Script::new())).unwrap();
+        world = rules.apply(&world, &Action::Crash(NODE, CrashPoint::after(0), Script::new())).unwrap();
         assert_eq!(rules.violated(&world), None);
         assert_eq!(world.machines().next().unwrap().run, run);
     }
@@ -86,7 +86,8 @@ fn a_recovery_from_more_than_the_record_is_checked() {
     let rules = Rules::new(Formatting { forgets: true }, limits());
     let formatted = rules.initial_worlds().remove(0);
     assert_eq!(rules.violated(&formatted), None);
-    let recovered = rules.apply(&formatted, &Action::Crash(NODE, 0, Script::new())).unwrap();
+    let recovered =
+        rules.apply(&formatted, &Action::Crash(NODE, CrashPoint::after(0), Script::new())).unwrap();
     assert!(rules.violated(&recovered).is_some());
 }
 
@@ -99,7 +100,7 @@ fn crdt(has_chunks: bool) -> Rules<CrdtSpec> {
 #[test]
 fn the_record_separates_runs_that_write_nothing() {
     let epochs = |rules: Rules<CrdtSpec>| {
-        let crash = || Action::Crash(NODE, 0, Script::new());
+        let crash = || Action::Crash(NODE, CrashPoint::after(0), Script::new());
         let mut world = rules.initial_worlds().remove(0);
         let mut epochs = Vec::new();
         for action in [crash(), crash(), Action::WrongStart(NODE, Mistake::EmptyDisk, Script::new())] {

@@ -11,7 +11,7 @@ use quorate_check::check::{Kind, Progress, Report, RunOptions};
 use quorate_check::liveness::{Fairness, LassoError, LeadsTo, run};
 use quorate_check::spec::{Property, Spec};
 use quorate_check::trace::{Cycle, RecordedTraceOf, Replayer, Trace, TraceErrorKind, read};
-use quorate_check::world::{Action, ActionOf, Limits, Rules, World};
+use quorate_check::world::{Action, ActionOf, CrashPoint, Limits, Rules, World};
 use serde::{Deserialize, Serialize};
 
 const ANSWERED: &str = "a caller that asks is answered";
@@ -262,7 +262,7 @@ fn an_invalid_lasso_is_refuted_with_the_reason() {
     let end = happy.actions.len();
     assert_eq!(rules.verify_lasso(&happy, end, ANSWERED), Err(LassoError::ClaimFulfilled(end)));
     // A cycle of crashes, which the claim does not allow for ever.
-    let crash = Action::Crash(CALLEE, 0, Default::default());
+    let crash = Action::Crash(CALLEE, CrashPoint::after(0), Default::default());
     let crashing = Trace { origin: 0, actions: vec![crash] };
     assert_eq!(rules.verify_lasso(&crashing, 0, ANSWERED), Err(LassoError::NotAllowedForever(0)));
     // A claim whose premise is never met.
@@ -278,7 +278,7 @@ fn a_minimised_lasso_has_no_unnecessary_action() {
     let from = long.header.cycle_from.expect("a cycle");
     let short = rules.minimise_file(&rules.write(&long).unwrap()).expect("a violation");
     // Adds a crash without effect at the start, and repeats the cycle.
-    let crash = Action::Crash(CALLEE, 0, Default::default());
+    let crash = Action::Crash(CALLEE, CrashPoint::after(0), Default::default());
     let cycle = long.trace.actions[from..].to_vec();
     long.trace.actions.extend(cycle);
     long.trace.actions.insert(0, crash);

@@ -7,7 +7,7 @@ use quorate::machine::{Context, Input, InputOf, Machine, Never};
 use quorate_check::check::{Progress, RunOptions};
 use quorate_check::explore::run;
 use quorate_check::spec::{Property, RequestOf, Spec};
-use quorate_check::world::{Action, Limits, Rules, World};
+use quorate_check::world::{Action, CrashPoint, Limits, Rules, World};
 
 const LOG: LogId = LogId(0);
 const IN_PAIRS: &str = "entries are durable in pairs";
@@ -83,9 +83,11 @@ fn a_trace_shows_which_entries_a_crash_left() {
     let rules = Rules::new(PairsSpec, Limits::default());
     let start = rules.initial_worlds().remove(0);
     let asked = rules.apply(&start, &Action::Request(NodeId(0), (), Default::default())).unwrap();
-    let crash = Action::Crash(NodeId(0), 1, Default::default());
+    let crash = Action::Crash(NodeId(0), CrashPoint::after(1), Default::default());
     let crashed = rules.apply(&asked, &crash).unwrap();
     let text = rules.describe(&asked, &crash, &crashed);
     assert!(text.contains("after write: ") && text.contains("losing write: "), "{text}");
-    assert!(rules.apply(&asked, &Action::Crash(NodeId(0), 3, Default::default())).is_err());
+    assert!(
+        rules.apply(&asked, &Action::Crash(NodeId(0), CrashPoint::after(3), Default::default())).is_err()
+    );
 }

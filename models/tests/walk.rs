@@ -48,7 +48,7 @@ impl Tally {
         let loaded = |world: &World<RaftSpec>, id| {
             world.node(id).is_some_and(|node| matches!(node.inbox.front(), Some(PendingInput::Loaded { .. })))
         };
-        self.read_back += usize::from(matches!(action, Action::Inbox(id, _) if loaded(before, *id)));
+        self.read_back += usize::from(matches!(action, Action::Inbox(id, ..) if loaded(before, *id)));
     }
 }
 

@@ -9,7 +9,7 @@ use quorate_check::explore::run;
 use quorate_check::trace::{
     Header, RecordedTrace, Trace, VERSION, WorldRef, check_regression, load_rules, read,
 };
-use quorate_check::world::{Action, ActionOf, Limits, Mistake, Refused, Rules, Script, World};
+use quorate_check::world::{Action, ActionOf, CrashPoint, Limits, Mistake, Refused, Rules, Script, World};
 
 const LIMITS: Limits = Limits {
     in_flight: Some(3),
@@ -72,7 +72,9 @@ fn a_refused_start_has_the_same_effect_as_a_crash() {
         Rules::new(Claims { nodes: 3, bug: Bug::None, signed: true }, Limits { crashes: Some(1), ..LIMITS });
     let world = rules.initial_worlds().remove(0);
     let asked = rules.apply_keeping_names(&world, &Action::Request(NodeId(0), Claim, Script::new())).unwrap();
-    let crashed = rules.apply_keeping_names(&asked, &Action::Crash(NodeId(0), 0, Script::new())).unwrap();
+    let crashed = rules
+        .apply_keeping_names(&asked, &Action::Crash(NodeId(0), CrashPoint::after(0), Script::new()))
+        .unwrap();
     for mistake in [Mistake::EmptyDisk, Mistake::DiskOf(NodeId(1)), Mistake::OtherPeers] {
         let refused = rules.apply_keeping_names(&asked, &started(0, mistake)).unwrap();
         assert!(refused.nodes() == crashed.nodes() && refused.network() == crashed.network());

@@ -1,8 +1,7 @@
 //! Runs a [`Machine`] as an [`Actor`] of stateright, behind the shipped ledger.
 //!
 //! The network, the crashes, the search and the linearizability tester are then stateright's. No rule of a
-//! [`World`](crate::world::World) takes part, so the verdict is independent of this kit's fault model. Stateright also has ordered
-//! (FIFO) channels, which a world cannot express. The guide to checking has a whole program.
+//! [`World`](crate::world::World) takes part, so the verdict is independent of this kit's fault model.
 //!
 //! The actor at index `n` of an [`ActorModel`](stateright::actor::ActorModel) is the node `NodeId(n)`. The messages are the machine's
 //! own, so a machine that speaks [`RegisterMsg`](stateright::actor::register::RegisterMsg) can serve stateright's clients.
@@ -19,7 +18,8 @@
 //! never ends.
 //!
 //! # What is not shown
-//! - Time is frozen at zero, and a timer that is set may expire at any moment.
+//! - A timer that is set may expire at any moment. Time does not pass, so a step may read the clock only
+//!   [`with_frozen_clock`](MachineActor::with_frozen_clock).
 //! - Other inputs can overtake a message to the node itself only while at most four such messages wait.
 //! - A crash does not cut a record of several entries, nor separate the outputs of one action.
 //! - A message has no [origin](Machine::origin), so [`Machine::admit_message`] receives `None`. It is not encoded, and not passed to
@@ -84,14 +84,14 @@ type Recovery<M> = dyn Fn(NodeId, &Disk<M>) -> Result<M, RecoverError> + Send + 
 /// One node as an actor of stateright. See [the module](self).
 ///
 /// The search panics if recovery fails, if a record does not fit the disk, or if a step makes a
-/// [choice](quorate::machine::Context::choose). Only a world explores choices.
+/// [choice](quorate::machine::Context::choose) or reads the clock. Only a world explores choices and time.
 #[derive(Clone)]
 pub struct MachineActor<M: Explorable> {
     recover: Arc<Recovery<M>>,
     first_disk: Disk<M>,
     requests: fn(&ActorState<M>) -> Vec<M::Request>,
     is_retained: fn(&M::Notice) -> bool,
-    notice_copies: usize,
+    may_read_clock: bool,
     can_expire: fn(M::Timer) -> bool,
 }
 
@@ -109,6 +109,8 @@ pub enum LocalAction<T> {
     Release,
     /// The machine receives the oldest entries that it has asked to read back.
     Load,
+    /// The machine receives only this number of those entries.
+    PartialLoad(usize),
     /// The machine receives its oldest message to itself.
     Loopback,
 }
@@ -124,7 +126,7 @@ impl<M: Explorable> MachineActor<M> {
             first_disk: Image::default(),
             requests: |_| Vec::new(),
             is_retained: |_| false,
-            notice_copies: 1,
+            may_read_clock: false,
             can_expire: |_| true,
         }
     }
@@ -143,16 +145,16 @@ impl<M: Explorable> MachineActor<M> {
 
     /// Selects the notices that [`Storage::notices`] retains for properties. By default it retains none, since each adds states.
     ///
-    /// Equal notices count as one. For a property such as "each item arrives once", add [`with_repeated_notices`](Self::with_repeated_notices).
+    /// It retains at most two equal notices. That shows a repetition, and keeps the model finite.
     #[must_use]
     pub fn with_notices(self, is_retained: fn(&M::Notice) -> bool) -> Self {
         Self { is_retained, ..self }
     }
 
-    /// Retains up to `copies_max` equal notices, instead of one. Two show a repetition, and the model stays finite.
+    /// Lets steps read the clock, which always shows zero. Nothing that depends on the time is then explored.
     #[must_use]
-    pub fn with_repeated_notices(self, copies_max: usize) -> Self {
-        Self { notice_copies: copies_max.max(1), ..self }
+    pub fn with_frozen_clock(self) -> Self {
+        Self { may_read_clock: true, ..self }
     }
 
     /// Selects the timers that ever expire, to bound the model. By default all do.
@@ -174,6 +176,14 @@ impl<M: Explorable> MachineActor<M> {
         actions.extend(state.ledger.has_pending().then_some(LocalAction::Flush));
         actions.extend((!state.outputs.is_empty()).then_some(LocalAction::Release));
         actions.extend((!state.loaded.is_empty()).then_some(LocalAction::Load));
+        actions.extend(
+            state
+                .loaded
+                .iter()
+                .take(1)
+                .flat_map(|(.., entries)| 1..entries.len())
+                .map(LocalAction::PartialLoad),
+        );
         actions.extend((!state.loopbacks.is_empty()).then_some(LocalAction::Loopback));
         actions
     }
@@ -190,9 +200,7 @@ impl<M: Explorable> MachineActor<M> {
                         state.loop_back();
                     }
                 }
-                Output::Notify(notice) if (self.is_retained)(&notice) => {
-                    state.retain(notice, self.notice_copies);
-                }
+                Output::Notify(notice) if (self.is_retained)(&notice) => state.retain(notice),
                 Output::Notify(_) => {}
                 Output::Load { log, from, upto } => state.read(log, from..=upto),
             }
@@ -238,7 +246,7 @@ impl<M: Explorable> Actor for MachineActor<M> {
         let machine = (self.recover)(id, storage.disk()).unwrap_or_else(|error| {
             panic!("{id} does not recover: {error}; its disk is {:?}", storage.disk())
         });
-        let mut state = ActorState::new(id, machine, storage);
+        let mut state = ActorState::new(id, machine, storage, self.may_read_clock);
         state.step(Input::Start);
         self.release(&mut state, out);
         out.save(Arc::clone(&state.storage));
@@ -278,7 +286,8 @@ impl<M: Explorable> Actor for MachineActor<M> {
             }
             LocalAction::Flush => next.flush(),
             LocalAction::Release => {}
-            LocalAction::Load => next.load(),
+            LocalAction::Load => next.load(usize::MAX),
+            LocalAction::PartialLoad(entries) => next.load(entries),
             LocalAction::Loopback => next.loop_back(),
         }
         if *action != LocalAction::Flush {

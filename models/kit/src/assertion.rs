@@ -13,7 +13,7 @@ use crate::gaps::{judged_alone, remedy};
 use crate::panics::take_property_panic;
 use crate::replay::Replayer;
 use crate::report::{Report, Verdict, Violation};
-use crate::scope_summary::ScopeSummary;
+use crate::scope_summary::{ScopeSummary, unjudged_text};
 use crate::spec::Waiver;
 
 const NO_STEP: &str = "VACUOUS: no step leads out of the initial state. Offer a request or set a timer, and raise the limits that are 0";
@@ -28,10 +28,14 @@ impl Report {
     /// returned the report has done so.
     ///
     /// # Panics
-    /// With the verdict. For a violation, also with its trace in words and the state at its end.
+    /// With the verdict. For a violation, also with its trace in words and the state at its end. Also if the search has
+    /// skipped a claim of its spec, which lacks [`Waiver::SkippedClaims`].
     #[track_caller]
     pub fn assert_holds(&self) {
         assert_holds(self, None);
+        if let Some(skipped) = skipped_claims(self) {
+            panic!("{skipped}");
+        }
         self.print_summary();
     }
 }
@@ -40,7 +44,7 @@ impl dyn Check + '_ {
     /// Runs this check at its quick bounds, and fails a test unless its report [holds](Report::holds).
     ///
     /// # Panics
-    /// As [`assert_holds`](crate::assert_holds), and if the search stops at a limit of `options`. The message names the world.
+    /// As [`Report::assert_holds`], and if the search stops at a limit of `options`. The message names the world.
     #[track_caller]
     pub fn assert_holds(&self, options: &RunOptions) -> Report {
         let report = Progress::printed(|progress| self.run(Level::Quick, options, progress));
@@ -59,7 +63,7 @@ impl dyn Check + '_ {
     #[track_caller]
     pub fn assert_report_holds(&self, report: &Report, options: &RunOptions) {
         let rules = self.replayer(Level::Quick, &options.limits);
-        if let Some(failure) = failure(report, rules.as_deref()) {
+        if let Some(failure) = failure(report, rules.as_deref()).or_else(|| skipped_claims(report)) {
             panic!("in the world `{}` ({}):\n{failure}", self.name(), self.varies());
         }
         if report.coverage.remarks.is_printed {
@@ -77,6 +81,13 @@ pub(crate) fn assert_holds(report: &Report, rules: Option<&dyn Replayer>) {
     if let Some(failure) = failure(report, rules) {
         panic!("{failure}");
     }
+}
+
+/// The panic message for a test whose only search has skipped claims; `None` if it has judged all, or may skip them.
+fn skipped_claims(report: &Report) -> Option<String> {
+    let remarks = &report.coverage.remarks;
+    let is_excused = remarks.may_skip || report.expected_violation.is_some();
+    (!is_excused && !remarks.skipped.is_empty()).then(|| unjudged_text(&remarks.skipped))
 }
 
 /// The panic message for a test, or `None` if the report holds.

@@ -59,6 +59,8 @@ impl Kind {
 pub(crate) struct Remarks {
     /// The claims of the spec that this kind of search does not check.
     pub(crate) skipped: Vec<(&'static str, Kind)>,
+    /// Whether the spec has `Waiver::SkippedClaims`.
+    pub(crate) may_skip: bool,
     /// Lines about what else has limited the search.
     pub(crate) notes: Vec<String>,
     /// The line about equal messages, if some have merged.
@@ -73,6 +75,7 @@ pub(crate) struct Remarks {
 impl Remarks {
     pub(crate) const NONE: Self = Self {
         skipped: Vec::new(),
+        may_skip: false,
         notes: Vec::new(),
         merge_note: None,
         unevaluated: Vec::new(),

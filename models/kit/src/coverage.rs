@@ -320,6 +320,19 @@ pub(crate) struct StepFacts {
     pub(crate) has_unknown_receiver: bool,
     /// A step was withheld because it alone sends more messages than `Limits::in_flight` allows.
     pub(crate) is_oversized: bool,
+    /// A step had another result when it was run again.
+    pub(crate) is_impure: bool,
+    /// `Machine::for_peer` changes a message for a peer without capabilities.
+    pub(crate) adapts_to_peers: bool,
+    pub(crate) has_loaded: bool,
+    /// A request was of the variant that `Machine::space_request` returns.
+    pub(crate) has_reported_space: bool,
+    /// A request was of the variant that `Machine::damage_request` returns.
+    pub(crate) has_reported_damage: bool,
+    pub(crate) offers_wrong_start: bool,
+    /// A bound of the spec withheld the first start of a node.
+    pub(crate) has_bounded_start: bool,
+    pub(crate) has_cut_prologue: bool,
 }
 
 impl StepFacts {
@@ -329,6 +342,14 @@ impl StepFacts {
         self.has_moved_clock |= other.has_moved_clock;
         self.has_unknown_receiver |= other.has_unknown_receiver;
         self.is_oversized |= other.is_oversized;
+        self.is_impure |= other.is_impure;
+        self.adapts_to_peers |= other.adapts_to_peers;
+        self.has_loaded |= other.has_loaded;
+        self.has_reported_space |= other.has_reported_space;
+        self.has_reported_damage |= other.has_reported_damage;
+        self.offers_wrong_start |= other.offers_wrong_start;
+        self.has_bounded_start |= other.has_bounded_start;
+        self.has_cut_prologue |= other.has_cut_prologue;
     }
 }
 
@@ -340,6 +361,7 @@ pub(crate) struct CoverageCounter {
     /// For each property, in order: whether its premise was met.
     pub(crate) premises_met: Vec<bool>,
     pub(crate) step_facts: StepFacts,
+    pub(crate) computed_steps: usize,
 }
 
 impl CoverageCounter {

@@ -18,11 +18,11 @@
 //! them. [`Waiver::Repetition`] skips this.
 //!
 //! # Why the explored actions are sufficient
-//! - **The network is a set** ([`network`](crate::network)), and a lost message equals one that never arrives.
-//! - **A crash keeps a prefix of the pending effects**, possibly of several steps. The prefix ends at a record, between
-//!   two entries of a record, at a notice, or at the end. A prefix that ends between two sends equals a longer one
-//!   whose last messages are lost. On a network without losses, the prefix may end before each send too.
-//! - **A flush makes one record durable.** A batch equals several flushes, and a torn batch a crash among them.
+//! - **The network is a multiset** ([`network`](crate::network)), and a lost message equals one that never arrives.
+//! - **A crash keeps a prefix of the pending records, and a prefix of the outputs among them**
+//!   ([`Node::crash_points`](crate::node::Node::crash_points)). It can also interrupt a step between two outputs.
+//! - **A flush makes one record durable.** A batch equals several flushes, except that a crash can lose the outputs
+//!   between its records, and that a load sees all of them. Both are modelled separately.
 //! - **Crash and restart are one action.** A node that is down does nothing, so a longer downtime equals a later crash.
 //! - **A timer that is set may expire at any time.** Every expiry must be safe, so states contain no due times.
 //!
@@ -65,8 +65,7 @@ use crate::basics::{Bounds, Kind, Level};
 use crate::coverage::Coverage;
 use crate::engine::{Check, Progress, RunOptions};
 use crate::erased::AnyRules;
-use crate::gaps::{add_gaps, judged_alone};
-use crate::numbering;
+use crate::gaps::{add_gaps_of_search, judged_alone};
 use crate::replay::{Header, Replayer, WorldRef};
 use crate::report::{PropertyReport, Report, failed};
 use crate::spec::{Spec, Waiver};
@@ -124,8 +123,6 @@ pub struct WorldCheck<S: Spec> {
     varies: &'static str,
     min_level: Level,
     explorer: Explorer,
-    /// Whether a passing run also looks for the mistake that `numbering.rs` describes.
-    probes_numbering: bool,
     setup: Arc<Setup<S>>,
 }
 
@@ -145,7 +142,6 @@ impl<S: Spec> WorldCheck<S> {
             varies,
             min_level: Level::Quick,
             explorer: Explorer::Builtin,
-            probes_numbering: false,
             setup: Arc::new(setup),
         }
     }
@@ -154,10 +150,6 @@ impl<S: Spec> WorldCheck<S> {
     #[must_use]
     pub fn from_level(self, min_level: Level) -> Self {
         Self { min_level, ..self }
-    }
-
-    pub(crate) fn probing_numbering(self) -> Self {
-        Self { probes_numbering: true, ..self }
     }
 
     /// The rules at a level.
@@ -193,15 +185,12 @@ impl<S: Spec> Check for WorldCheck<S> {
     fn run(&self, level: Level, options: &RunOptions, progress: &Progress) -> Report {
         let (spec, limits) = (self.setup)(level);
         let limits = limits.overridden_by(&options.limits);
-        let rules = Rules::new(spec.clone(), limits).with_reductions(options.reductions);
+        let rules = Rules::new(spec, limits).with_reductions(options.reductions).for_search();
         let world = WorldRef::check(self.name, level, options.limits);
         let header =
             Header { explorer: Some(self.explorer.name().to_owned()), ..Header::new(self.protocol, world) };
         let is_alone = false;
-        let mut report = run_search(Arc::new(rules), self.explorer, is_alone, &header, options, progress);
-        if self.probes_numbering && report.holds() {
-            report.coverage.remarks.notes.extend(numbering::note(&spec, limits));
-        }
+        let report = run_search(Arc::new(rules), self.explorer, is_alone, &header, options, progress);
         Report { protocol: self.protocol, name: self.name, ..report }
     }
 
@@ -237,7 +226,7 @@ pub(crate) fn serve(explored: StaterightModel, port: u16) {
 /// Explores everything within the rules, depth first. The names in the report and in the header of its trace
 /// are empty. If the report holds, this function prints the summary of its scope.
 pub fn run<S: Spec>(rules: Rules<S>, options: &RunOptions, progress: &Progress) -> Report {
-    run_quietly(Arc::new(rules), options, progress).summarised()
+    run_quietly(Arc::new(rules.for_search()), options, progress).summarised()
 }
 
 /// As [`run`], without the summary.
@@ -248,47 +237,11 @@ pub(crate) fn run_quietly(rules: Arc<dyn AnyRules>, options: &RunOptions, progre
     judged_alone(run_search(rules, Explorer::Builtin, is_alone, &header, options, progress), waives_premises)
 }
 
-/// Explores every state of `spec` within `limits`, and fails a test unless all of [`Spec::properties`] hold.
-///
-/// The steps from the first 1,024 states are repeated 16 times, and must give equal results. That finds a random number or the order
-/// of a `HashMap`, but not a clock that counts seconds.
-///
-/// The search has no limit of states, but fails [near the end of memory](RunOptions::max_memory_bytes).
-/// A long one [prints its progress](Progress::printed).
-///
-/// If all hold, it prints a summary: the properties, the number of states, and each bound that withheld an action. The summary
-/// names each `LeadsTo` of the spec as not judged. [`assert_all_hold`](crate::assert_all_hold) judges those too.
-///
-/// # Panics
-/// If a property is violated, a `sometimes` property is never reached, a premise is never met, a step is not deterministic, or nothing
-/// happens. Also if the world lacks some behaviour of its machines without a [`Waiver`]. For a violation, the
-/// message has a shortest trace in words, the machines at its end, and the path of a drawing in the temporary directory.
-#[track_caller]
-pub fn assert_holds<S: Spec>(spec: S, limits: Limits) {
-    assert_safety(spec, limits, Explorer::Builtin);
-}
-
-/// As [`assert_holds`], with [`stateright`] as the engine.
-///
-/// # Panics
-/// As [`assert_holds`].
-#[track_caller]
-pub fn assert_holds_with_stateright<S: Spec>(spec: S, limits: Limits) {
-    assert_safety(spec, limits, Explorer::Stateright);
-}
-
-#[track_caller]
-fn assert_safety<S: Spec>(spec: S, limits: Limits, explorer: Explorer) {
-    let mut report = assert_search(spec.clone(), limits, explorer);
-    report.coverage.remarks.notes.extend(numbering::note(&spec, limits));
-    report.print_summary();
-}
-
 /// Runs a search and panics unless it succeeds. The caller prints the summary of the report.
 #[track_caller]
 pub(crate) fn assert_search<S: Spec>(spec: S, limits: Limits, explorer: Explorer) -> Report {
     let header = Header::new("", WorldRef::check("", Level::default(), Limits::default()));
-    let rules = Arc::new(Rules::new(spec, limits));
+    let rules = Arc::new(Rules::new(spec, limits).repeating_steps().for_search());
     let report = Progress::printed(|progress| {
         let run = Run {
             explorer,
@@ -441,7 +394,7 @@ fn report_of(
         expected_violation: None,
     };
     report.coverage.remarks = rules.remarks(Kind::Eventually);
-    add_gaps(&*rules, &mut report);
+    add_gaps_of_search(&*rules, &mut report);
     report
 }
 

@@ -3,8 +3,9 @@
 use std::hash::Hash;
 
 use crate::hash::fingerprint;
+use crate::node::InboxPick;
 use crate::spec::Spec;
-use crate::world::{Action, ActionOf, Script, World};
+use crate::world::{Action, ActionOf, CrashPoint, Script, World};
 
 /// How often a possible action must happen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +50,7 @@ pub struct LeadsTo<S: Spec> {
 
 /// Identifies the *fairness class* of an action. Actions of one class count as the same action for fairness.
 /// They may differ in the choices of the step, in whether a delivery leaves a duplicate in flight, in the
-/// crash point, and in how far a clock moves.
+/// entries that a load returns, in the crash point, and in how far a clock moves.
 pub(crate) fn fairness_class<M: Hash, T: Hash, R: Hash>(action: &Action<M, T, R>) -> u64 {
     let any = Script::new();
     let representative = match action {
@@ -58,8 +59,10 @@ pub(crate) fn fairness_class<M: Hash, T: Hash, R: Hash>(action: &Action<M, T, R>
         Action::Fire(node, timer, _) => Action::Fire(*node, timer, any),
         Action::Request(node, request, _) => Action::Request(*node, request, any),
         Action::Flush(node) => Action::Flush(*node),
-        Action::Inbox(node, _) => Action::Inbox(*node, any),
-        Action::Crash(node, ..) => Action::Crash(*node, 0, any),
+        Action::Inbox(node, pick, _) => {
+            Action::Inbox(*node, InboxPick { position: pick.position, ..InboxPick::NEXT }, any)
+        }
+        Action::Crash(node, ..) => Action::Crash(*node, CrashPoint::after(0), any),
         Action::WrongStart(node, mistake, _) => Action::WrongStart(*node, *mistake, any),
         Action::Tick(node, _) => Action::Tick(*node, 0),
     };

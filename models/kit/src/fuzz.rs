@@ -93,7 +93,7 @@ pub use recovery::recovery;
 pub use state::{inputs, state};
 pub use steps::{Tally, steps};
 pub use subject::Subject;
-pub use target::Target;
+pub use target::{Target, restart_with_default_options};
 pub use world::{world, world_from_bytes};
 
 /// The result of a run: the number of steps, actions or values, which shows whether a corpus reaches anything, or the

@@ -11,11 +11,11 @@
 //!
 //! | module | content |
 //! |---|---|
-//! | [`spec`] | the traits to implement for your protocol; [`prelude`] imports them |
+//! | [`spec`] | the trait to implement for your protocol; [`prelude`] imports it |
 //! | [`check`] | checks, their options and their reports |
 //! | [`world`], [`node`], [`network`] | the world, its actions, faults and bounds |
 //! | [`explore`], [`symmetry`], [`coverage`] | exhaustive search, built in or by [`stateright`]; symmetry reduction, and what the search reached |
-//! | [`actor`] | a machine as an actor of stateright, on stateright's networks: also ordered channels |
+//! | [`actor`] | a machine as an actor of stateright, on stateright's networks |
 //! | [`liveness`] | what must happen eventually, on every fair run of a small world |
 //! | [`simulate`] | deterministic simulation: long runs from a seed, in virtual time |
 //! | [`walk`], [`fuzz`] | random walks; machines and decoders under fuzzing |
@@ -88,7 +88,6 @@ pub mod walk;
 mod whole_spec;
 pub mod world;
 
-pub use explore::{assert_holds, assert_holds_with_stateright};
 pub use fuzz::seeded::{WalkSummary, assert_walks_hold};
 pub use stateright;
 pub use whole_spec::{assert_all_hold, assert_all_hold_with_stateright};

@@ -46,7 +46,7 @@ use crate::draw::cycle_label;
 use crate::engine::{Check, Progress, RunOptions};
 use crate::erased::{AnyClaim, AnyRules};
 use crate::explore::{Setup, StaterightModel, impurity_unless_waived, premises_met, serve};
-use crate::gaps::{HAS_CLAIMS, add_gaps, judged_alone};
+use crate::gaps::{HAS_CLAIMS, add_gaps_of_search, judged_alone};
 use crate::replay::{Header, RecordedTrace, Replayer, WorldRef};
 use crate::report::{ENDLESS_REQUESTS, FAIR_SUFFIX, PropertyReport, Report, Violation, failed};
 use crate::spec::{Spec, Waiver};
@@ -180,7 +180,7 @@ pub(crate) fn assert_claims_hold<S: Spec>(rules: Rules<S>) -> Option<Report> {
 /// Turns off symmetry reduction and late losses (see `world/successors.rs`). Fairness applies to each node
 /// and each message separately, so we must not merge nodes or skip message losses.
 fn without_reductions<S: Spec>(rules: Rules<S>) -> Rules<S> {
-    rules.without_symmetry().with_early_losses()
+    rules.without_symmetry().with_early_losses().for_search()
 }
 
 /// Checks every liveness claim, `CLAIMS_MAX` at a time. `header` is used for the trace of a violation.
@@ -251,7 +251,7 @@ fn check_group(
         report.withheld.insert(ENDLESS_REQUESTS, graph.endless_requests);
     }
     report.coverage.remarks = rules.remarks(Kind::Sometimes);
-    add_gaps(rules, &mut report);
+    add_gaps_of_search(rules, &mut report);
     report
 }
 

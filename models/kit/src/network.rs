@@ -1,14 +1,14 @@
-//! The simulated network: a set of messages in flight, which may be lost, duplicated and reordered.
+//! The simulated network: the messages in flight, which may be lost, duplicated and reordered.
 //!
-//! A *set* is sufficient. Any message may be delivered next, so order does not matter. Duplication is
-//! modelled by delivering a message while leaving it in flight, which uses up the budget `duplicates`.
+//! By default the network is a multiset. Any message may be delivered next, so order does not matter. Duplication is
+//! modelled by delivering a message while leaving it in flight, which uses up the budget `duplicates`. Equal messages
+//! arrive one by one, and all have the latest [`Origin`] of their sender.
 //!
-//! One case is explored only if that budget allows it: the sender retransmits a message while the first copy
-//! is still in flight, and *both* copies arrive. The set merges the two. If the sender's [`Origin`] changed
-//! in between, the merged message has the later one.
+//! If the spec [merges equal messages](crate::spec::Spec::merges_equal_messages), or if losses and duplicates are both
+//! unlimited, the network is a set.
 //!
-//! With [`keeps_equal_messages`](crate::spec::Spec::keeps_equal_messages), the network is a multiset
-//! instead, and each copy arrives by itself. All copies have the latest origin.
+//! With [ordered channels](crate::spec::Spec::has_ordered_channels), it is a queue for each sender and receiver, and only
+//! the oldest message of a queue can arrive or be lost.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -18,9 +18,24 @@ use quorate::machine::Origin;
 use smallvec::SmallVec;
 
 use crate::hash::fingerprint;
+use crate::spec::Data;
 
 /// How many messages are stored without allocation.
 const INLINE: usize = 4;
+
+/// `message` as a node receives it after it has crossed a real network.
+///
+/// # Errors
+/// Why it cannot be encoded or decoded.
+pub(crate) fn transmitted<M: Data>(message: &M) -> Result<M, String> {
+    let mut bytes = Vec::new();
+    quorate::wire::encode(message, usize::MAX, &mut bytes).map_err(|error| error.to_string())?;
+    match postcard::take_from_bytes(&bytes) {
+        Ok((decoded, [])) => Ok(decoded),
+        Ok((_, rest)) => Err(format!("decoding leaves {} of its bytes unread", rest.len())),
+        Err(error) => Err(error.to_string()),
+    }
+}
 
 /// A message in flight. Messages from a node to itself do not pass through the network.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Permute)]
@@ -34,6 +49,10 @@ pub struct Envelope<M> {
 }
 
 impl<M> Envelope<M> {
+    const fn channel(&self) -> (NodeId, NodeId) {
+        (self.from, self.to)
+    }
+
     pub(crate) const fn by_ref(&self) -> Envelope<&M> {
         Envelope { from: self.from, to: self.to, message: &self.message }
     }
@@ -98,22 +117,23 @@ impl<M> InFlight<M> {
     }
 }
 
-/// The messages in flight, in the order of their fingerprints. A message occurs only once, unless the spec
-/// [keeps equal messages](crate::spec::Spec::keeps_equal_messages).
+/// The messages in flight, in the order of their fingerprints. On ordered channels, they are sorted by sender and
+/// receiver instead, and then from the oldest to the latest.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Network<M> {
     messages: SmallVec<[Arc<InFlight<M>>; INLINE]>,
+    is_ordered: bool,
 }
 
 impl<M> Default for Network<M> {
     fn default() -> Self {
-        Self { messages: SmallVec::new() }
+        Self { messages: SmallVec::new(), is_ordered: false }
     }
 }
 
 impl<M> Clone for Network<M> {
     fn clone(&self) -> Self {
-        Self { messages: self.messages.clone() }
+        Self { messages: self.messages.clone(), is_ordered: self.is_ordered }
     }
 }
 
@@ -138,9 +158,14 @@ impl<M: Ord> Network<M> {
         position.is_ok()
     }
 
-    /// Adds a message beside any equal ones. They all get its origin, because an action names only the envelope
-    /// and could not choose among copies that differ.
+    /// Adds a message beside any equal ones. Unless channels are ordered, they all get its origin, because an action
+    /// names only the envelope and could not choose among copies that differ.
     pub(crate) fn insert_copy(&mut self, flying: Arc<InFlight<M>>) {
+        if self.is_ordered {
+            let channel = flying.envelope.channel();
+            let end = self.messages.partition_point(|other| other.envelope.channel() <= channel);
+            return self.messages.insert(end, flying);
+        }
         let position = self.position(&flying);
         if position.is_ok() {
             let copies = self.messages.iter_mut().filter(|other| other.envelope == flying.envelope);
@@ -148,10 +173,6 @@ impl<M: Ord> Network<M> {
         }
         let (Ok(at) | Err(at)) = position;
         self.messages.insert(at, flying);
-    }
-
-    pub(crate) fn contains_message(&self, flying: &InFlight<M>) -> bool {
-        self.position(flying).is_ok_and(|at| self.messages[at].origin == flying.origin)
     }
 
     fn position(&self, wanted: &InFlight<M>) -> Result<usize, usize> {
@@ -166,7 +187,7 @@ impl<M: Ord> Network<M> {
     pub(crate) fn map(&self, each: impl FnMut(&Arc<InFlight<M>>) -> Arc<InFlight<M>>) -> Self {
         // Insert one by one instead of sorting. Few messages are in flight, so it is fast enough, and it
         // avoids compiling a generic sort for each protocol's message type.
-        let mut mapped = Self::default();
+        let mut mapped = Self::empty(self.is_ordered);
         for flying in self.messages.iter().map(each) {
             mapped.insert_copy(flying);
         }
@@ -175,25 +196,56 @@ impl<M: Ord> Network<M> {
 }
 
 impl<M: PartialEq> Network<M> {
-    /// Removes a message and returns it; `None` if it was not in flight.
+    /// Removes a message and returns it; `None` unless it can arrive next.
     pub(crate) fn remove(&mut self, envelope: &Envelope<M>) -> Option<Arc<InFlight<M>>> {
-        let at = self.messages.iter().position(|flying| flying.envelope == *envelope)?;
+        let at = self.position_of_next(envelope)?;
         Some(self.messages.remove(at))
     }
 
-    /// The message in flight that equals `envelope`.
+    /// The message in flight that equals `envelope`, if it can arrive next.
     pub(crate) fn get(&self, envelope: &Envelope<M>) -> Option<&Arc<InFlight<M>>> {
-        self.messages.iter().find(|flying| flying.envelope == *envelope)
+        self.messages.get(self.position_of_next(envelope)?)
+    }
+
+    fn position_of_next(&self, envelope: &Envelope<M>) -> Option<usize> {
+        let at = self.messages.iter().position(|flying| flying.envelope == *envelope)?;
+        self.is_next(at).then_some(at)
+    }
+
+    /// The distinct messages that can arrive next.
+    pub(crate) fn arrivals(&self) -> impl Iterator<Item = &Arc<InFlight<M>>> {
+        self.messages.iter().enumerate().filter(|(at, _)| self.is_next(*at)).map(|(_, flying)| flying)
+    }
+
+    /// Whether the message at `at` is the first of its channel or, without ordered channels, the first of its copies.
+    fn is_next(&self, at: usize) -> bool {
+        let Some([before, this]) = at.checked_sub(1).and_then(|before| self.messages.get(before..=at)) else {
+            return true;
+        };
+        if self.is_ordered {
+            before.envelope.channel() != this.envelope.channel()
+        } else {
+            before.fingerprint != this.fingerprint || before.envelope != this.envelope
+        }
+    }
+
+    /// How many messages in flight equal `flying` and have its origin.
+    pub(crate) fn copies(&self, flying: &InFlight<M>) -> usize {
+        self.messages.iter().filter(|other| ***other == *flying).count()
     }
 
     /// Whether `envelope` is in flight.
     #[must_use]
     pub fn contains(&self, envelope: &Envelope<M>) -> bool {
-        self.get(envelope).is_some()
+        self.iter().any(|flying| flying == envelope)
     }
 }
 
 impl<M> Network<M> {
+    pub(crate) fn empty(is_ordered: bool) -> Self {
+        Self { messages: SmallVec::new(), is_ordered }
+    }
+
     /// Keeps only the messages for which `keep` holds.
     pub(crate) fn retain(&mut self, mut keep: impl FnMut(&Envelope<M>) -> bool) {
         self.messages.retain(|flying| keep(&flying.envelope));

@@ -2,46 +2,33 @@
 //! The ledger is the one used in production. It holds back a step's outputs, except immediate ones, until the
 //! records before them are durable (fsynced).
 
-use std::cell::Cell;
+mod context;
+mod crash;
+mod inbox;
+
 use std::collections::VecDeque;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, OnceLock};
 
 use quorate::durable::{ApplyError, Image};
-use quorate::id::{LogId, NodeId, Permutation, Permute};
+use quorate::id::{NodeId, Permutation, Permute};
 use quorate::ledger::{LedgerOf, Output, PendingEffect};
-use quorate::machine::{Codec, Context, Effect, EffectOf, InputOf, Machine, RecordOf, Release};
-use quorate::time::{Delay, Time};
+use quorate::machine::RecordOf;
+use quorate::time::Time;
 use smallvec::SmallVec;
 
 use crate::hash::fingerprint;
-use crate::spec::{CellOf, EntryOf, MessageOf, RequestOf, Spec, TimerOf};
+use crate::spec::{CellOf, EntryOf, Spec, TimerOf};
 use crate::world::Breach;
+
+pub(crate) use context::TimersSet;
+pub use crash::CrashCut;
+pub(crate) use crash::PendingOf;
+pub use inbox::{InboxPick, PendingInput, PendingInputOf};
 
 /// The content of a disk.
 pub type ImageOf<S> = Image<CellOf<S>, EntryOf<S>>;
-
-/// An input that the node's own driver still has to deliver.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Permute)]
-pub enum PendingInput<M, E, R> {
-    /// A message that the node sent to itself.
-    Loopback(M),
-    /// Entries that the machine asked to read back.
-    Loaded {
-        /// The log that was read.
-        log: LogId,
-        /// The first index.
-        from: u64,
-        /// The entries that were read.
-        entries: Vec<E>,
-    },
-    /// The application's response to a notice: see [`Spec::response`].
-    Request(R),
-}
-
-/// An input that a node of `S` still has to receive from its own driver.
-pub type PendingInputOf<S> = PendingInput<MessageOf<S>, EntryOf<S>, RequestOf<S>>;
 
 /// A disk image with a lazily computed fingerprint (64-bit hash). A disk changes far less often than its
 /// machine, so successive states share it and hash it only once.
@@ -78,7 +65,7 @@ pub struct Node<S: Spec> {
     /// The effects that have not left the node yet. Invariant: between two actions, none of them is ready to
     /// leave.
     pub ledger: LedgerOf<S::Machine>,
-    /// Inputs still to be delivered, in order.
+    /// Inputs still to be delivered, oldest first.
     pub inbox: VecDeque<PendingInputOf<S>>,
     /// The last index that the application has durably applied.
     pub applied: u64,
@@ -88,10 +75,11 @@ pub struct Node<S: Spec> {
     /// The [true time](Self::true_time) of the latest start.
     pub started_at: Time,
     disk: Arc<Disk<CellOf<S>, EntryOf<S>>>,
-    /// Set if the network never loses messages. The order of the sends held in the ledger then matters,
-    /// because it decides which of them a crash loses, so `sort_held_sends` must leave it alone. Also set if
-    /// the spec keeps equal messages, because sorting would remove the copies. Each step copies this flag
-    /// from the spec, and comparisons ignore it.
+    /// Whether the network never loses messages. Each step copies this flag and the next from the rules, and
+    /// comparisons ignore both.
+    pub(crate) is_lossless: bool,
+    /// Whether `sort_held_sends` must leave the ledger alone. On a network without losses, the order of the held sends
+    /// decides which of them a crash loses. If the world keeps equal messages, sorting would remove the copies.
     pub(crate) keeps_send_order: bool,
 }
 
@@ -109,6 +97,7 @@ impl<S: Spec> Node<S> {
             now,
             started_at: Time::ZERO,
             disk,
+            is_lossless: false,
             keeps_send_order: false,
         }
     }
@@ -196,27 +185,6 @@ impl<S: Spec> Node<S> {
             .count()
     }
 
-    /// The points at which a crash is worth exploring, each given as the number of pending changes that take
-    /// effect before the crash.
-    ///
-    /// A crash between two sends is equivalent to a crash after both in which the network loses the second,
-    /// and message loss is not limited by a budget. Loopbacks and loaded entries are lost in any crash. So we
-    /// only need to crash before a record, between the entries of a record, before a notice, and at the end.
-    /// If the network never loses messages, we also need to crash before each send.
-    pub fn crash_points(&self) -> impl Iterator<Item = usize> {
-        let mut end = 0;
-        let before = self.ledger.pending().flat_map(move |held| {
-            let start = end;
-            end += held.changes();
-            match held {
-                PendingEffect::Record(_) | PendingEffect::Output(Output::Notify(_)) => start..end,
-                PendingEffect::Output(Output::Send { .. }) if self.keeps_send_order => start..end,
-                PendingEffect::Output(_) => end..end,
-            }
-        });
-        before.chain([self.ledger.pending_changes()])
-    }
-
     /// Sorts the sends held in the ledger, so that states that differ only in their order compare equal. Does
     /// nothing if the order matters (see `keeps_send_order`).
     pub(crate) fn sort_held_sends(&mut self) {
@@ -231,35 +199,6 @@ impl<S: Spec> Node<S> {
         let set: SmallVec<[TimerOf<S>; 4]> = self.ledger.timers().iter().map(|(timer, _)| timer).collect();
         set.into_iter().for_each(|timer| self.ledger.timers_mut().set(timer, Time::ZERO));
     }
-
-    /// Runs one step of the machine with `input`, and puts its effects into the ledger. `script` supplies the
-    /// results of the step's calls to `cx.choose`. The `upto` argument of each call is appended to
-    /// `choice_ranges`, even if the step panics afterwards.
-    pub(crate) fn step(
-        &mut self,
-        spec: &S,
-        input: InputOf<S::Machine>,
-        script: &[u32],
-        choice_ranges: &mut Vec<u32>,
-    ) -> StepOutcome<TimerOf<S>> {
-        self.keeps_send_order = !spec.loses_messages() || spec.keeps_equal_messages();
-        let outcome = StepOutcome {
-            timers_set: SmallVec::new(),
-            has_read_clock: Cell::new(false),
-            has_effect: false,
-            has_merged: false,
-        };
-        let mut port = ScriptedContext::<S> {
-            spec,
-            ledger: &mut self.ledger,
-            now: self.now,
-            script,
-            choice_ranges,
-            outcome,
-        };
-        self.machine.step(input, &mut port);
-        port.outcome
-    }
 }
 
 /// The property that, after each step, recovery from all emitted records restores the durable state of the
@@ -267,100 +206,6 @@ impl<S: Spec> Node<S> {
 pub const RECOVERY_RESTORES_STATE: &str = "recovery restores the durable state";
 /// The property that each record fits the durable state to which it is applied.
 pub const RECORDS_APPLY: &str = "every record applies to the disk";
-
-/// The timers that a step set, with the range of each delay, in order.
-pub(crate) type TimersSet<T> = SmallVec<[(T, Delay); 1]>;
-
-/// What the checker needs to know about a step, apart from the effects in the ledger.
-pub(crate) struct StepOutcome<T> {
-    /// The timers it set.
-    pub(crate) timers_set: TimersSet<T>,
-    pub(crate) has_read_clock: Cell<bool>,
-    /// Whether it had an effect other than on timers.
-    pub(crate) has_effect: bool,
-    /// Whether one of its messages has merged with an equal one that waits for the same fsync.
-    pub(crate) has_merged: bool,
-}
-
-/// The `Context` that a machine is stepped with in a world. It is deterministic: `choose` returns the values
-/// in `script`, and timers get no jitter.
-struct ScriptedContext<'a, S: Spec> {
-    spec: &'a S,
-    ledger: &'a mut LedgerOf<S::Machine>,
-    now: Time,
-    script: &'a [u32],
-    choice_ranges: &'a mut Vec<u32>,
-    outcome: StepOutcome<TimerOf<S>>,
-}
-
-/// The result of a step's call to `choose` number `position`, when the script has run out.
-///
-/// Normally 0. After `ZEROS` calls we switch to pseudo-random values, because a step that keeps choosing
-/// until it likes the result would otherwise loop forever.
-fn unscripted_choice(position: usize) -> u32 {
-    const ZEROS: usize = 4096;
-    if position < ZEROS { 0 } else { oorandom::Rand32::new(position as u64).rand_u32() }
-}
-
-impl<S: Spec> ScriptedContext<'_, S> {
-    /// Whether the ledger already holds an identical send, with nothing but other sends queued after it. If the
-    /// spec keeps equal messages, only the very last send counts, because the ledger itself drops a copy of that.
-    fn is_among_last_sends(&self, to: NodeId, message: &MessageOf<S>) -> bool {
-        let compared = if self.spec.keeps_equal_messages() { 1 } else { usize::MAX };
-        let mut sends = self.ledger.pending().rev().take(compared).map_while(|held| match held {
-            PendingEffect::Output(Output::Send { to, message }) => Some((*to, message)),
-            _ => None,
-        });
-        sends.any(|send| send == (to, message))
-    }
-}
-
-impl<S: Spec> Context<S::Machine> for ScriptedContext<'_, S> {
-    fn can_draw(&self) -> bool {
-        false
-    }
-
-    fn now(&self) -> Time {
-        self.outcome.has_read_clock.set(true);
-        self.now
-    }
-
-    fn choose(&mut self, upto: u32) -> u32 {
-        if upto < 2 {
-            return 0;
-        }
-        let asked = &mut *self.choice_ranges;
-        let scripted =
-            self.script.get(asked.len()).copied().unwrap_or_else(|| unscripted_choice(asked.len()));
-        asked.push(upto);
-        scripted.checked_rem(upto).unwrap_or(0)
-    }
-
-    fn codec(&self) -> Option<Codec<MessageOf<S>>> {
-        self.spec.codec()
-    }
-
-    fn emit(&mut self, effect: EffectOf<S::Machine>) {
-        match &effect {
-            Effect::SetTimer { timer, after } => self.outcome.timers_set.push((*timer, *after)),
-            Effect::CancelTimer { .. } => {}
-            _ => self.outcome.has_effect = true,
-        }
-        // Drop a send that duplicates one still waiting for the same fsync. The network is a set, so it would
-        // merge the two anyway. Otherwise a retransmission timer that keeps firing would grow the ledger
-        // without bound.
-        if let Effect::Send { to, message, release: Release::AfterPersist } = &effect
-            && self.is_among_last_sends(*to, message)
-        {
-            self.outcome.has_merged = true;
-            return;
-        }
-        // Use zero jitter. The search fires a timer at any moment, regardless of its deadline, so jitter
-        // would only make equivalent states look different.
-        let mut port = self.ledger.context(self.now, || 0);
-        Context::<S::Machine>::emit(&mut port, effect);
-    }
-}
 
 impl<S: Spec> Clone for Node<S> {
     fn clone(&self) -> Self {
@@ -372,6 +217,7 @@ impl<S: Spec> Clone for Node<S> {
             now: self.now,
             started_at: self.started_at,
             disk: Arc::clone(&self.disk),
+            is_lossless: self.is_lossless,
             keeps_send_order: self.keeps_send_order,
         }
     }

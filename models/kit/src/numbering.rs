@@ -9,8 +9,6 @@ use crate::world::{Limits, Rules, Spent, World, draws_from};
 /// The length of the random walk with which `lacks_count` probes the spec.
 const PROBE_ACTIONS: usize = 256;
 
-pub(crate) const UNCOUNTED: &str = "`Spec::requests` reads `spent().requests`, which stays 0 in a search without a limit: set `Limits::requests`";
-
 /// Whether requests have no limit although `Spec::requests` depends on their count. We take a short random
 /// walk, which does count them, and check whether resetting the count to 0 changes the offered requests.
 pub(crate) fn lacks_count<S: Spec>(spec: &S, limits: Limits) -> bool {
@@ -34,9 +32,4 @@ pub(crate) fn lacks_count<S: Spec>(spec: &S, limits: Limits) -> bool {
         differs |= offered(world) != offered(&uncounted);
     });
     differs
-}
-
-/// The line of the scope summary if `lacks_count`. For checks that don't fail because of it.
-pub(crate) fn note<S: Spec>(spec: &S, limits: Limits) -> Option<String> {
-    if lacks_count(spec, limits) { Some(format!("NOT JUDGED: later requests. {UNCOUNTED}")) } else { None }
 }

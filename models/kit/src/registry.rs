@@ -44,7 +44,7 @@ impl Registry {
         let setup = move |_| (spec.clone(), limits);
         let [safety, liveness] = WORLDS_OF_ONE_SPEC;
         let world = WorldCheck::new(protocol, safety, "everything within the limits", setup.clone());
-        let mut protocol = Protocol::new(protocol, "this program").check(world.probing_numbering());
+        let mut protocol = Protocol::new(protocol, "this program").check(world);
         if has_liveness {
             protocol = protocol.liveness(liveness, "each fair run within the limits", setup);
         }

@@ -151,7 +151,7 @@ impl Report {
         bounds.into_iter().collect()
     }
 
-    fn bounds_on_fair_actions(&self) -> impl Iterator<Item = &'static str> {
+    pub(crate) fn bounds_on_fair_actions(&self) -> impl Iterator<Item = &'static str> {
         self.withheld.keys().filter_map(|key| key.strip_suffix(FAIR_SUFFIX))
     }
 

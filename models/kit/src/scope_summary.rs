@@ -292,6 +292,15 @@ fn bound_text(bound: &str, values: &BTreeSet<u64>) -> String {
     }
 }
 
+/// Why a check fails although it found no violation: no world has judged these `claims`.
+pub(crate) fn unjudged_text(claims: &[NamedClaim]) -> String {
+    let mut lines: Vec<_> = claims.iter().map(skipped_text).collect();
+    lines.push(
+        "If another run judges these claims, return `Waiver::SkippedClaims` from `Spec::waivers`".to_owned(),
+    );
+    lines.join("\n")
+}
+
 /// The line for a skipped claim, which says how to get it checked.
 fn skipped_text((name, kind): &NamedClaim) -> String {
     match kind {

@@ -150,7 +150,7 @@ pub trait Spec: Clone + Send + Sync + 'static {
     fn properties(&self) -> Vec<Property<Self>>;
 
     /// What must happen eventually, on every fair run; nothing by default. [`assert_all_hold`](crate::assert_all_hold)
-    /// and liveness worlds check these claims, and every other check names them as not judged.
+    /// and liveness worlds check these claims. Walks, fuzzers and simulations cannot, and name them as not judged.
     ///
     /// To change what counts as a fair run, implement [`fairness`](Self::fairness).
     fn liveness_properties(&self) -> Vec<LeadsTo<Self>> {
@@ -193,8 +193,7 @@ pub trait Spec: Clone + Send + Sync + 'static {
     /// produce, with an elected leader for example.
     ///
     /// Observers see the events of the prologue, but state predicates are only checked on its last state. The
-    /// prologue is cut short after 256 actions, or at an action that is refused. The exploration then begins
-    /// from there, and the summary of the check says so.
+    /// check fails if the prologue has over 256 actions, or one that is refused.
     fn prologue(&self, world: &World<Self>, offered: &[ActionOf<Self>]) -> Option<ActionOf<Self>> {
         let _ = (world, offered);
         None
@@ -256,24 +255,16 @@ pub trait Spec: Clone + Send + Sync + 'static {
 
     /// Whether the network can lose messages. Even with `false`, a crash loses the messages that are still
     /// waiting for an fsync. Few real networks are as reliable as `false` assumes.
-    ///
-    /// For a network that delivers every message, also return `true` from [`keeps_equal_messages`](Self::keeps_equal_messages).
     fn loses_messages(&self) -> bool {
         true
     }
 
-    /// Whether a message stays in flight beside an equal one with the same sender and receiver, so that both can arrive.
+    /// Whether the messages from one node to another arrive in the order in which they left it, as on one TCP
+    /// connection. Messages of different senders still interleave. quorate's driver does not promise this order.
     ///
-    /// By default the two merge into one, which keeps a world with retransmissions small. But a protocol that counts its
-    /// messages then sees a loss, even on a network without losses. The summary of a check says if messages have merged.
-    ///
-    /// With `true`, each copy counts towards [`Limits::in_flight`](crate::world::Limits::in_flight). Set that limit if a timer
-    /// sends again, or the world is infinite. A search then explores every loss at every moment, even with
-    /// [`faults_are_invisible`](Self::faults_are_invisible).
-    ///
-    /// One merge remains, because real nodes have it too: the [ledger](quorate::ledger) drops a message if the last effect
-    /// that waits for an fsync is an equal message. The summary reports that too. Number your messages if it must not happen.
-    fn keeps_equal_messages(&self) -> bool {
+    /// A reconnection can lose any of the messages, unless [`loses_messages`](Self::loses_messages) is false. With a
+    /// budget of [`duplicates`](crate::world::Limits::duplicates), a message can also arrive twice in a row.
+    fn has_ordered_channels(&self) -> bool {
         false
     }
 
@@ -312,14 +303,17 @@ pub trait Spec: Clone + Send + Sync + 'static {
         true
     }
 
-    /// Whether a message that a node sends to itself arrives before the results of disk reads that the node
-    /// requested earlier. That models a runtime that reads in the background. By default, such messages and
-    /// read results arrive in the order in which the node emitted the messages and the read requests.
-    fn loopbacks_overtake_reads(&self) -> bool {
+    // Reductions
+
+    /// Whether a message may merge with an equal one that is in flight between the same nodes. That makes a world
+    /// with retransmissions much smaller, but hides every bug that needs both to arrive, beyond the budget of
+    /// [`duplicates`](crate::world::Limits::duplicates). Ordered channels ignore this claim.
+    ///
+    /// One merge happens without it, because real nodes have it too: the [ledger](quorate::ledger) drops a message if the
+    /// last effect that waits for an fsync is an equal message. Number your messages if that must not happen.
+    fn merges_equal_messages(&self) -> bool {
         false
     }
-
-    // Reductions
 
     /// Whether nodes (of one [kind](Self::kind)) are interchangeable, so that worlds that differ only by the
     /// names of nodes count as one. `false` for nodes with ranks, neighbours or roles by name. The

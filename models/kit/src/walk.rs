@@ -10,7 +10,9 @@ use crate::hash::fingerprint;
 use crate::replay::{Trace, TraceOf};
 use crate::scope_summary::ScopeSummary;
 use crate::spec::Spec;
-use crate::world::{Action, ActionOf, Refused, Rules, TOO_WIDE, Withheld, World, count_withheld, draws_from};
+use crate::world::{
+    Action, ActionOf, Refused, Rules, TOO_WIDE, WALK_SCRIPTS_MAX, Withheld, World, count_withheld, draws_from,
+};
 
 /// How often each kind of action is picked, out of [`WEIGHTS_TOTAL`]. Actions that make progress are frequent,
 /// faults are rare. If a kind has no possible action, its share goes to the next kind that has one. So timers
@@ -33,6 +35,9 @@ const WEIGHTS_TOTAL: u16 = 128;
 /// How many different actions of one kind a 16-bit choice can select, once its low bits have selected the
 /// kind.
 const PICKABLE: usize = (1 << u16::BITS) / WEIGHTS_TOTAL as usize;
+
+/// One choice in so many makes a crash interrupt the step that it picks, if that is possible.
+const INTERRUPTION_PERIOD: usize = 31;
 
 /// The largest number of actions that shrinking may execute in total.
 const SHRINKING_ACTIONS: usize = 3_000_000;
@@ -232,6 +237,11 @@ pub(crate) fn walk_with_late_faults<S: Spec>(
         if action.choices() == TOO_WIDE {
             rules.fill_in_choices(&walk.world, &mut action, &mut draws_from(&(choice, walk.steps())));
         }
+        if number >= calm_choices
+            && usize::from(choice / WEIGHTS_TOTAL) % INTERRUPTION_PERIOD == INTERRUPTION_PERIOD - 1
+        {
+            action = interrupted(rules, &walk.world, action, choice);
+        }
         let applied = rules.apply_keeping_names(&walk.world, &action);
         if let Err(Refused::Bound(bound)) = applied {
             count_withheld(withheld, bound);
@@ -247,6 +257,19 @@ pub(crate) fn walk_with_late_faults<S: Spec>(
         walk.world = next;
     }
     walk
+}
+
+/// One of the crashes that can interrupt `step`, or else the step itself.
+fn interrupted<S: Spec>(rules: &Rules<S>, world: &World<S>, step: ActionOf<S>, choice: u16) -> ActionOf<S> {
+    let mut actions = vec![step];
+    rules.add_interruptions(world, &mut actions, WALK_SCRIPTS_MAX);
+    let mut draw = draws_from(&choice);
+    let crashes = u32::try_from(actions.len() - 1).unwrap_or(u32::MAX);
+    let mut action = actions.swap_remove(if crashes == 0 { 0 } else { 1 + draw(crashes) as usize });
+    if action.choices() == TOO_WIDE {
+        rules.fill_in_choices(world, &mut action, &mut draw);
+    }
+    action
 }
 
 /// Shrinks a walk by removing its `choices` (the numbers that pick actions) or making them smaller, as long
@@ -321,7 +344,7 @@ mod tests {
         let actions: [Plain; 3] = [
             Action::Flush(NodeId(0)),
             Action::Flush(NodeId(1)),
-            Action::Crash(NodeId(0), 0, Default::default()),
+            Action::Crash(NodeId(0), crate::world::CrashPoint::after(0), Default::default()),
         ];
         let mut counts = [0_u32; 3];
         for choice in 0..=u16::MAX {

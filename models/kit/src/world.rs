@@ -8,14 +8,17 @@
 //! - A *fingerprint* is a 64-bit hash that stands in for a value, for example in the set of visited states.
 //! - A *walk* is a single random path through the states, as opposed to an exhaustive *search*.
 
+mod action;
 mod apply;
 mod breach;
 mod choices;
 mod enabled;
 mod interner;
+mod interruptions;
 mod limits;
 mod mistake;
 mod notes;
+mod runner;
 mod start;
 mod successors;
 mod transition;
@@ -24,23 +27,27 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use quorate::id::{NodeId, Permute};
+use quorate::id::NodeId;
 use smallvec::SmallVec;
 
 use crate::basics::{Kind, Reductions};
 use crate::coverage::{Coverage, StepFacts};
 use crate::ghost_state::GhostState;
 use crate::hash::fingerprint;
-use crate::network::{Envelope, Network};
+use crate::network::Network;
 use crate::node::{Frozen, RECORDS_APPLY, RECOVERY_RESTORES_STATE};
 use crate::panics::catch_property_panic;
 use crate::per_thread::PerThread;
-use crate::spec::{Claim, Event, MessageOf, Premise, Property, RequestOf, Spec, TimerOf, Waiver};
+use crate::spec::{Claim, Event, MessageOf, Premise, Property, Spec, Waiver};
 use crate::symmetry::RenameCache;
 
-pub(crate) use breach::Breach;
+pub use action::{Action, ActionOf, CrashPoint, Script};
+pub(crate) use apply::NETWORK_IS_BOUNDED;
 use breach::Reason;
-pub(crate) use choices::{CHOICES_ARE_FEW, SEARCH_LIMITS, STARTS_ARE_FEW, TOO_WIDE, draws_from};
+pub(crate) use breach::{Breach, MESSAGES_DECODE};
+pub(crate) use choices::{
+    CHOICES_ARE_FEW, SEARCH_LIMITS, STARTS_ARE_FEW, TOO_WIDE, WALK_SCRIPTS_MAX, draws_from,
+};
 pub use enabled::Withheld;
 pub(crate) use enabled::count_withheld;
 use interner::Interner;
@@ -56,6 +63,9 @@ pub(crate) use transition::Transition;
 
 /// How many nodes are stored without allocation.
 const INLINE_NODES: usize = 5;
+
+/// See `Rules::thorough_steps`.
+const THOROUGH_STEPS: usize = 4096;
 
 /// The property that no step panics.
 pub const STEPS_NEVER_PANIC: &str = "no step panics";
@@ -81,85 +91,6 @@ fn common_properties<S: Spec>() -> Vec<Property<S>> {
         .zip(premises)
         .map(|(name, premise)| Property::observed(name).with_premise(premise))
         .collect()
-}
-
-/// The results of the choices in one step.
-pub type Script = SmallVec<[u32; 2]>;
-
-/// An action: something that can happen next in a world.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Permute)]
-pub enum Action<M, T, R> {
-    /// A message is delivered and leaves the network.
-    Deliver(Envelope<M>, Script),
-    /// A message is delivered, and a copy stays in flight.
-    Duplicate(Envelope<M>, Script),
-    /// A message is lost.
-    Drop(Envelope<M>),
-    /// A timer that is set expires, whether or not it is due.
-    Fire(NodeId, #[permute(skip)] T, Script),
-    /// The application makes a request.
-    Request(NodeId, R, Script),
-    /// The next record becomes durable, and the effects that waited only for it leave the node.
-    Flush(NodeId),
-    /// The node receives the next input from its own driver.
-    Inbox(NodeId, Script),
-    /// The node crashes after this number of its pending effects happened, and recovers from its disk.
-    Crash(NodeId, usize, Script),
-    /// The node crashes and loses all pending effects. An operator then starts it by mistake with the wrong
-    /// disk or the wrong configuration. If recovery refuses that, the node is started again with its own disk.
-    WrongStart(NodeId, Mistake, Script),
-    /// The node's clock moves by this number of nanoseconds.
-    Tick(NodeId, i64),
-}
-
-/// The actions of a protocol.
-pub type ActionOf<S> = Action<MessageOf<S>, TimerOf<S>, RequestOf<S>>;
-
-impl<M, T, R> Action<M, T, R> {
-    /// The node that the action affects; `None` if a message is lost.
-    #[must_use]
-    pub const fn node(&self) -> Option<NodeId> {
-        match self {
-            Self::Deliver(envelope, _) | Self::Duplicate(envelope, _) => Some(envelope.to),
-            Self::Fire(node, ..)
-            | Self::Request(node, ..)
-            | Self::Flush(node)
-            | Self::Inbox(node, _)
-            | Self::Crash(node, ..)
-            | Self::WrongStart(node, ..)
-            | Self::Tick(node, _) => Some(*node),
-            Self::Drop(_) => None,
-        }
-    }
-
-    /// The script of this action: the results of the calls to `cx.choose` in its step. Empty if it runs no
-    /// step.
-    pub(crate) fn choices(&self) -> &[u32] {
-        match self {
-            Self::Deliver(_, script)
-            | Self::Duplicate(_, script)
-            | Self::Fire(_, _, script)
-            | Self::Request(_, _, script)
-            | Self::Inbox(_, script)
-            | Self::Crash(_, _, script)
-            | Self::WrongStart(_, _, script) => script,
-            Self::Drop(_) | Self::Flush(_) | Self::Tick(..) => &[],
-        }
-    }
-
-    /// Mutable access to the script of this action. `None` if the action does not step a machine.
-    pub(crate) const fn script_mut(&mut self) -> Option<&mut Script> {
-        match self {
-            Self::Deliver(_, script)
-            | Self::Duplicate(_, script)
-            | Self::Fire(_, _, script)
-            | Self::Request(_, _, script)
-            | Self::Inbox(_, script)
-            | Self::Crash(_, _, script)
-            | Self::WrongStart(_, _, script) => Some(script),
-            Self::Drop(_) | Self::Flush(_) | Self::Tick(..) => None,
-        }
-    }
 }
 
 /// A state of the whole system: everything that the next action and the properties depend on, and nothing else.
@@ -378,7 +309,12 @@ pub struct Rules<S: Spec> {
     atomic_flushes: bool,
     layers: bool,
     is_simulation: bool,
+    /// Whether a message stays in flight beside an equal one. Otherwise the two merge.
     keeps_equal_messages: bool,
+    /// Whether each step is run again, to test that it is deterministic.
+    repeats_steps: bool,
+    /// How many of the first distinct steps of each worker are run several times instead of twice.
+    thorough_steps: usize,
     /// Whether messages carry the sender's `origin` and go through the receiver's `admit_message`. False if
     /// the spec has `Waiver::Admission`.
     has_admission: bool,
@@ -405,9 +341,14 @@ impl<S: Spec> Rules<S> {
         let kinds = (0..spec.nodes()).map(|at| spec.kind(NodeId(at as u64)));
         let symmetric = spec.is_symmetric() && kinds.is_sorted();
         let layers = spec.faults_are_invisible();
-        // The argument for late losses (see `successors.rs`) needs a network that is a set.
-        let keeps_equal_messages = spec.keeps_equal_messages();
-        let late_losses = layers && !keeps_equal_messages;
+        let is_ordered = spec.has_ordered_channels();
+        // If the network can lose and duplicate any number of messages, a merged message can arrive as often as
+        // both could. So merging hides nothing then, and keeps a world with retransmissions finite.
+        let can_tell_copies = limits.duplicates.is_some() || !spec.loses_messages();
+        let keeps_equal_messages = is_ordered || can_tell_copies && !spec.merges_equal_messages();
+        // The argument for late losses (see `successors.rs`) needs a network in which no message blocks another.
+        let late_losses = layers && !is_ordered;
+        let repeats_steps = !spec.waivers().contains(&Waiver::Repetition);
         // A wrong start can roll back or erase a disk. The reductions `removes_without_effect` and
         // `atomic_flushes` rely on disks that keep their content, so both are off if wrong starts are allowed
         // (see "Wrong starts" in `successors.rs`).
@@ -424,6 +365,8 @@ impl<S: Spec> Rules<S> {
             layers,
             is_simulation: false,
             keeps_equal_messages,
+            repeats_steps,
+            thorough_steps: 0,
             has_admission,
             replays_walks: false,
             explores_crashes: true,
@@ -495,8 +438,25 @@ impl<S: Spec> Rules<S> {
             atomic_flushes: false,
             layers: false,
             is_simulation: true,
+            repeats_steps: false,
             ..self
         }
+    }
+
+    /// Repeats the first steps several times, if steps are repeated at all. A search can afford that, because it
+    /// computes each step once for many states.
+    pub(crate) fn for_search(self) -> Self {
+        Self { thorough_steps: THOROUGH_STEPS, ..self }
+    }
+
+    /// Repeats steps even if the spec has [`Waiver::Repetition`].
+    pub(crate) fn repeating_steps(self) -> Self {
+        Self { repeats_steps: true, ..self }
+    }
+
+    /// Whether a message stays in flight beside an equal one.
+    pub(crate) const fn keeps_equal_messages(&self) -> bool {
+        self.keeps_equal_messages
     }
 
     /// The protocol.
@@ -531,7 +491,7 @@ impl<S: Spec> Rules<S> {
     pub(crate) fn with_empty_caches(&self) -> Self {
         let Self { spec, limits, properties, rename_cache, step_cache, notes, .. } =
             Self::new(self.spec.clone(), self.limits);
-        Self { spec, limits, properties, rename_cache, step_cache, notes, ..*self }
+        Self { spec, limits, properties, rename_cache, step_cache, notes, thorough_steps: 0, ..*self }
     }
 
     /// A copy of these rules for replaying the trace of a random walk. It counts [`Spent`] as the walk did,

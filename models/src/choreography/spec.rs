@@ -184,6 +184,10 @@ impl Spec for ChoreographySpec {
         ])
     }
 
+    fn merges_equal_messages(&self) -> bool {
+        true
+    }
+
     fn faults_are_invisible(&self) -> bool {
         true
     }

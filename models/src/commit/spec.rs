@@ -360,6 +360,10 @@ impl Spec for CommitSpec {
     fn sends_before_persist(&self) -> bool {
         false
     }
+
+    fn merges_equal_messages(&self) -> bool {
+        true
+    }
 }
 
 /// The last entry of a transaction on a coordinator's disk.

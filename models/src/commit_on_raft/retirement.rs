@@ -140,4 +140,8 @@ impl Spec for RetirementSpec {
     fn flushes_atomically(&self) -> bool {
         true
     }
+
+    fn merges_equal_messages(&self) -> bool {
+        true
+    }
 }

@@ -323,6 +323,10 @@ impl Spec for CommitOnRaftSpec {
         }
     }
 
+    fn merges_equal_messages(&self) -> bool {
+        true
+    }
+
     fn faults_are_invisible(&self) -> bool {
         true
     }

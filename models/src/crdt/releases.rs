@@ -175,6 +175,10 @@ impl Spec for MixedSpec {
             |action: &ActionOf<Self>| !matches!(action, Action::Crash(..) | Action::Request(..));
         vec![LeadsTo { name: CONVERGES, from: |world| !is_silent(world), to: is_silent, allowed_forever }]
     }
+
+    fn merges_equal_messages(&self) -> bool {
+        true
+    }
 }
 
 fn is_silent(world: &World<MixedSpec>) -> bool {

@@ -320,6 +320,10 @@ impl Spec for CrdtSpec {
             && self.codec().is_none()
     }
 
+    fn merges_equal_messages(&self) -> bool {
+        true
+    }
+
     fn faults_are_invisible(&self) -> bool {
         true
     }

@@ -248,6 +248,10 @@ impl Spec for LeaderlessSpec {
         matches!(message.body, Body::Tag { id, .. } | Body::Written { id } if id.sequence < FIRST_PROBE && !receiver.machine.is_open(id))
     }
 
+    fn merges_equal_messages(&self) -> bool {
+        true
+    }
+
     fn faults_are_invisible(&self) -> bool {
         true
     }

@@ -279,6 +279,10 @@ impl Spec for PaxosCommitSpec {
         }
     }
 
+    fn merges_equal_messages(&self) -> bool {
+        true
+    }
+
     fn faults_are_invisible(&self) -> bool {
         true
     }

@@ -444,10 +444,6 @@ impl<A: Application> Spec for RaftSpec<A> {
         !self.cut_links.contains(&(from.0, to.0))
     }
 
-    fn loopbacks_overtake_reads(&self) -> bool {
-        self.has_successors()
-    }
-
     fn ticks(&self) -> &[i64] {
         if self.has_clocks { &[1] } else { &[] }
     }
@@ -552,6 +548,10 @@ impl<A: Application> Spec for RaftSpec<A> {
         let mut node = node.clone();
         timers.iter().for_each(|(timer, _)| node.ledger.timers_mut().set(timer, Time::ZERO));
         Some((node, history.clone()))
+    }
+
+    fn merges_equal_messages(&self) -> bool {
+        true
     }
 
     fn faults_are_invisible(&self) -> bool {

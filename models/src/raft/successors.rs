@@ -2,8 +2,7 @@
 //! pending. They check that its late result does not stall the delivery of committed entries.
 //!
 //! Exploring the elections would make the state space too large for a liveness check, so a fixed prologue
-//! runs them. In these worlds a node's messages to itself may overtake its disk reads. Otherwise the pending
-//! read would block its later acknowledgements to itself.
+//! runs them.
 
 use quorate::raft::Timer;
 
@@ -54,11 +53,12 @@ impl<A: Application> RaftSpec<A> {
         let &(_, first) = self.candidates.first()?;
         let latest = world.machines().map(RaftOf::<A>::term).max()?;
         let next = self.candidates.iter().find(|(term, _)| *term > latest).map(|(_, node)| *node);
-        let is_reading = matches!(world.node(first)?.inbox.front(), Some(PendingInput::Loaded { .. }));
+        let inbox = &world.node(first)?.inbox;
+        let is_read = |position| matches!(inbox.get(position), Some(PendingInput::Loaded { .. }));
         let rank = |action: &ActionOf<Self>| match action {
             Action::Flush(_) => Some(0),
             Action::Deliver(envelope, _) if envelope.to == first || envelope.from == first => Some(1),
-            Action::Inbox(node, _) if *node != first || !is_reading => Some(2),
+            Action::Inbox(node, pick, _) if *node != first || !is_read(pick.position) => Some(2),
             Action::Deliver(..) => Some(3),
             Action::Fire(node, Timer::Election, _) if Some(*node) == next => Some(4),
             _ => None,

@@ -259,6 +259,10 @@ impl Spec for ReplicatedSpec {
         bounds
     }
 
+    fn merges_equal_messages(&self) -> bool {
+        true
+    }
+
     fn faults_are_invisible(&self) -> bool {
         true
     }

@@ -160,6 +160,10 @@ impl Spec for RpcSpec {
         self.timers.contains(timer)
     }
 
+    fn merges_equal_messages(&self) -> bool {
+        true
+    }
+
     fn faults_are_invisible(&self) -> bool {
         true
     }

@@ -247,6 +247,10 @@ impl Spec for SagaSpec {
         }
     }
 
+    fn merges_equal_messages(&self) -> bool {
+        true
+    }
+
     fn faults_are_invisible(&self) -> bool {
         true
     }

@@ -214,6 +214,10 @@ impl Spec for TccSpec {
         Bounds::from([("services", Some(self.services)), ("transactions", Some(self.transactions as u64))])
     }
 
+    fn merges_equal_messages(&self) -> bool {
+        true
+    }
+
     fn faults_are_invisible(&self) -> bool {
         true
     }

@@ -220,6 +220,10 @@ impl Spec for ThreePhaseSpec {
             other => other.debug(),
         }
     }
+
+    fn merges_equal_messages(&self) -> bool {
+        true
+    }
 }
 
 const COMMITTED: Phase = Phase::Decided(Outcome::Commit);

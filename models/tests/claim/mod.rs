@@ -233,6 +233,10 @@ impl Spec for Claims {
         true
     }
 
+    fn merges_equal_messages(&self) -> bool {
+        true
+    }
+
     fn faults_are_invisible(&self) -> bool {
         true
     }

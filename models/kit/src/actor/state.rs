@@ -7,10 +7,13 @@ use std::sync::Arc;
 use quorate::durable::Image;
 use quorate::id::{LogId, NodeId};
 use quorate::ledger::{Ledger, LedgerOf, Output};
-use quorate::machine::{Context, Effect, Input, InputOf, Recorder};
+use quorate::machine::{Context, Effect, EffectOf, Input, InputOf};
 use quorate::time::Time;
 
 use super::Explorable;
+
+/// How many equal notices an actor retains.
+const NOTICE_COPIES: usize = 2;
 
 /// The state of a [`MachineActor`](super::MachineActor).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -27,6 +30,39 @@ pub struct ActorState<M: Explorable> {
     /// machine yet.
     pub(super) loopbacks: VecDeque<M::Message>,
     pub(super) storage: Arc<Storage<M>>,
+    may_read_clock: bool,
+}
+
+/// Collects the effects of a step, and fails the search if the step needs more than an actor explores.
+struct ActorContext<M: Explorable> {
+    id: NodeId,
+    may_read_clock: bool,
+    effects: Vec<EffectOf<M>>,
+}
+
+impl<M: Explorable> Context<M> for ActorContext<M> {
+    fn now(&self) -> Time {
+        assert!(
+            self.may_read_clock,
+            "a step of {} reads the clock, which never moves in an actor: check this machine in a world, or call \
+             `with_frozen_clock` if no property depends on the time",
+            self.id
+        );
+        Time::ZERO
+    }
+
+    fn choose(&mut self, upto: u32) -> u32 {
+        assert!(
+            upto < 2,
+            "a step of {} calls `cx.choose`, and an actor would explore only one result: check this machine in a world",
+            self.id
+        );
+        0
+    }
+
+    fn emit(&mut self, effect: EffectOf<M>) {
+        self.effects.push(effect);
+    }
 }
 
 /// The part of an actor that survives a crash.
@@ -59,7 +95,7 @@ impl<M: Explorable> ActorState<M> {
         &self.storage
     }
 
-    pub(super) fn new(id: NodeId, machine: M, storage: Storage<M>) -> Self {
+    pub(super) fn new(id: NodeId, machine: M, storage: Storage<M>, may_read_clock: bool) -> Self {
         Self {
             id,
             machine,
@@ -68,19 +104,16 @@ impl<M: Explorable> ActorState<M> {
             loaded: VecDeque::new(),
             loopbacks: VecDeque::new(),
             storage: Arc::new(storage),
+            may_read_clock,
         }
     }
 
     /// Steps the machine, and passes its effects to the ledger.
     pub(super) fn step(&mut self, input: InputOf<M>) {
-        let mut recorder = Recorder::<M>::new(Time::ZERO, &[]);
-        self.machine.step(input, &mut recorder);
-        assert!(
-            recorder.choice_bounds.iter().all(|upto| *upto < 2),
-            "a step of {} calls `cx.choose`, and an actor would explore only one result: check this machine in a world",
-            self.id
-        );
-        for effect in recorder.effects {
+        let mut cx =
+            ActorContext::<M> { id: self.id, may_read_clock: self.may_read_clock, effects: Vec::new() };
+        self.machine.step(input, &mut cx);
+        for effect in cx.effects {
             match effect {
                 // Store no deadline. Stateright fires a timer at any moment, so a deadline would only make
                 // equivalent states look different.
@@ -115,9 +148,10 @@ impl<M: Explorable> ActorState<M> {
         self.loaded.push_back((log, from, entries));
     }
 
-    /// Passes the oldest read to the machine.
-    pub(super) fn load(&mut self) {
-        if let Some((log, from, entries)) = self.loaded.pop_front() {
+    /// Passes the oldest read to the machine, with at most `entries_max` of its entries.
+    pub(super) fn load(&mut self, entries_max: usize) {
+        if let Some((log, from, mut entries)) = self.loaded.pop_front() {
+            entries.truncate(entries_max);
             self.step(Input::Loaded { log, from, entries });
         }
     }
@@ -129,8 +163,8 @@ impl<M: Explorable> ActorState<M> {
         }
     }
 
-    pub(super) fn retain(&mut self, notice: M::Notice, copies_max: usize) {
-        if self.storage.notices.iter().filter(|known| **known == notice).count() < copies_max {
+    pub(super) fn retain(&mut self, notice: M::Notice) {
+        if self.storage.notices.iter().filter(|known| **known == notice).count() < NOTICE_COPIES {
             Arc::make_mut(&mut self.storage).notices.push(notice);
         }
     }
@@ -156,7 +190,7 @@ impl<M: Explorable> Storage<M> {
     }
 
     /// The [selected](super::MachineActor::with_notices) notices that the application has received in all starts, oldest first.
-    /// A repeated notice is listed once, unless the actor [retains repetitions](super::MachineActor::with_repeated_notices).
+    /// A notice that is repeated more often is listed twice.
     #[must_use]
     pub fn notices(&self) -> &[M::Notice] {
         &self.notices

@@ -19,7 +19,7 @@ pub(super) const ENGINES_AGREE: &str = "both engines agree";
 pub(crate) enum Engine {
     /// The built-in search alone.
     Builtin,
-    /// Stateright alone. It explores safety worlds, and skips the others.
+    /// Stateright alone, in every safety world. The other worlds keep their own searches.
     Stateright,
     /// Both, in every safety world. They must agree on the verdict and the number of states.
     Both,
@@ -36,28 +36,31 @@ impl Engine {
     }
 }
 
-/// Returns the stateright version of each of `checks`. If stateright does not support a check, we skip that
-/// check and print a notice.
+/// Returns the stateright version of each of `checks`, or `None` for one that keeps its own search because it is no
+/// safety world.
 ///
 /// # Errors
-/// A check is unsupported, and either the user has selected worlds by name or no supported check remains.
+/// There is such a check, and either the user has selected worlds by name or there is no safety world.
 pub(super) fn on_stateright(
     checks: &[&dyn Check],
     args: &CheckArgs,
     screen: &mut Screen<'_>,
-) -> Result<Vec<Box<dyn Check>>, String> {
-    let supported: Vec<_> = checks.iter().filter_map(|check| check.on_stateright()).collect();
-    if let Some(other) = checks.iter().find(|check| check.on_stateright().is_none()) {
-        if supported.is_empty() || !args.worlds.is_empty() {
+) -> Result<Vec<Option<Box<dyn Check>>>, String> {
+    let versions: Vec<_> = checks.iter().map(|check| check.on_stateright()).collect();
+    let others: Vec<_> = checks.iter().zip(&versions).filter(|(_, version)| version.is_none()).collect();
+    if let Some((other, _)) = others.first() {
+        if others.len() == checks.len() || !args.worlds.is_empty() {
             let (protocol, name) = (other.protocol(), other.name());
             return Err(format!(
                 "{protocol}/{name} is not a safety world, so stateright cannot explore it: omit --engine"
             ));
         }
-        let skipped = count_noun(checks.len() - supported.len(), "world");
-        screen.print(format_args!("Skipping {skipped}: stateright explores only safety worlds."));
+        let others = count_noun(others.len(), "other world");
+        screen.print(format_args!(
+            "Stateright explores only safety worlds. The built-in searches explore {others}."
+        ));
     }
-    Ok(supported)
+    Ok(versions)
 }
 
 /// The results of running both engines in one world, with the same reductions.

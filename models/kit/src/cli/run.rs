@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::check::{Check, Report, RunOptions};
-use crate::scope_summary::{Detail, ScopeSummary};
+use crate::scope_summary::{Detail, NamedClaim, ScopeSummary, unjudged_text};
 
 use super::coverage::fail_vacuous_properties;
 use super::engines::{self, CrossCheck, Engine};
@@ -51,7 +51,8 @@ pub(super) fn check(registry: &Registry, args: &CheckArgs, screen: &mut Screen<'
     let on_stateright;
     if args.engine == Some(Engine::Stateright) {
         on_stateright = engines::on_stateright(&checks, args, screen)?;
-        checks = on_stateright.iter().map(|check| &**check).collect();
+        checks =
+            checks.iter().zip(&on_stateright).map(|(own, other)| other.as_deref().unwrap_or(*own)).collect();
     }
     let options = args.limits.options(&args.limit_overrides);
     let is_one = checks.iter().all(|check| check.protocol() == checks[0].protocol());
@@ -156,7 +157,32 @@ impl Results<'_> {
         // If Ctrl-C stopped the run before all checks had begun, don't report success, even if every report
         // so far holds.
         let unbegun = reports.len() < checks.len() && interrupt::stop_flag().load(Ordering::Relaxed);
-        Ok(if unbegun && status == HOLDS { UNDECIDED } else { status })
+        if status != HOLDS || unbegun {
+            return Ok(if status == HOLDS { UNDECIDED } else { status });
+        }
+        let unjudged = self.unjudged_claims();
+        if unjudged.is_empty() {
+            return Ok(HOLDS);
+        }
+        screen.print_failure(&unjudged_text(&unjudged));
+        Ok(UNDECIDED)
+    }
+
+    /// The claims that a world has skipped without a waiver, and that no other world of its protocol has judged. A user
+    /// who selects worlds by name has asked for only their part of the claims.
+    fn unjudged_claims(&self) -> Vec<NamedClaim> {
+        let mut unjudged = Vec::new();
+        let worlds = || self.reports.iter().filter(|report| report.expected_violation.is_none());
+        for report in worlds().filter(|it| self.args.worlds.is_empty() && !it.coverage.remarks.may_skip) {
+            for claim in &report.coverage.remarks.skipped {
+                let siblings = worlds().filter(|other| other.protocol == report.protocol);
+                let is_judged = siblings.flat_map(|it| &it.properties).any(|it| (it.name, it.kind) == *claim);
+                if !is_judged && !unjudged.contains(claim) {
+                    unjudged.push(*claim);
+                }
+            }
+        }
+        unjudged
     }
 }
 

@@ -1,11 +1,14 @@
 //! `Rules` and liveness claims with the protocol's types erased (see `erased.rs`).
 
-use quorate::id::{NodeId, Permutation, Permute as _};
+use quorate::id::{LogId, NodeId, Permutation, Permute as _};
+use quorate::machine::Machine as _;
 
 use super::{AnyAction, AnyEnvelope, AnyValue, AnyWorld};
 use crate::basics::{Bounds, Kind, Remarks};
 use crate::coverage::{Coverage, StepFacts};
 use crate::fairness::{Fairness, LeadsTo, fairness_class};
+use crate::node::CrashCut;
+use crate::numbering::lacks_count;
 use crate::replay::crash_effects;
 use crate::spec::{Claim, MessageOf, PhaseLabel, RequestOf, Shown, Spec, TimerOf, Waiver};
 use crate::symmetry::Renaming;
@@ -24,6 +27,12 @@ pub(crate) trait AnyRules: Send + Sync + 'static {
     fn step_facts(&self) -> StepFacts;
     fn hash_collision(&self) -> Option<&'static str>;
     fn waives(&self, waiver: Waiver) -> bool;
+    /// Whether the machine has a request for free space, and one for corruption.
+    fn disk_requests(&self) -> (bool, bool);
+    /// Whether no clock can ever move under these rules.
+    fn has_fixed_clocks(&self) -> bool;
+    /// See `numbering.rs`.
+    fn lacks_request_count(&self) -> bool;
     fn with_empty_caches(&self) -> Box<dyn AnyRules>;
     fn without_crashes(&self) -> Box<dyn AnyRules>;
     /// A copy with empty caches, and without symmetry reduction.
@@ -92,9 +101,9 @@ pub(crate) trait AnyRules: Send + Sync + 'static {
     fn summary(&self, world: &AnyWorld, id: NodeId) -> String;
     fn machine_text(&self, world: &AnyWorld, id: NodeId) -> String;
     fn phase_label(&self, world: &AnyWorld, id: NodeId) -> Option<PhaseLabel>;
-    /// Describes the pending effects of node `id`: which of them take effect if it crashes after `kept`
-    /// changes, and which are lost.
-    fn crash_effects(&self, world: &AnyWorld, id: NodeId, kept: usize) -> Vec<String>;
+    /// Describes the pending effects of node `id`: which of them take effect if it crashes at `cut`,
+    /// and which are lost.
+    fn crash_effects(&self, world: &AnyWorld, id: NodeId, cut: CrashCut) -> Vec<String>;
 }
 
 /// A liveness claim of any protocol: see [`LeadsTo`].
@@ -166,6 +175,7 @@ impl dyn AnyRules {
     pub(crate) fn remarks(&self, skipped: Kind) -> Remarks {
         Remarks {
             skipped: self.claims_of_kind(skipped),
+            may_skip: self.waives(Waiver::SkippedClaims),
             notes: self.notes(),
             merge_note: self.merge_note(),
             is_up_to_symmetry: !self.renamings().is_empty(),
@@ -177,6 +187,15 @@ impl dyn AnyRules {
 impl<S: Spec> Rules<S> {
     pub(crate) fn erased(&self) -> &dyn AnyRules {
         self
+    }
+
+    /// The spec's fairness of `action`. A spec names the inbox as a whole, and means its oldest input. No driver
+    /// promises that a later input ever overtakes that one.
+    pub(crate) fn fairness(&self, action: &ActionOf<S>) -> Fairness {
+        match action {
+            Action::Inbox(_, pick, _) if pick.position > 0 => Fairness::Unfair,
+            _ => self.spec().fairness(action),
+        }
     }
 
     /// Computes [`Step::resets`] from the `timers` that `action` has set.
@@ -219,6 +238,22 @@ impl<S: Spec> AnyRules for Rules<S> {
 
     fn waives(&self, waiver: Waiver) -> bool {
         self.waives(waiver)
+    }
+
+    fn disk_requests(&self) -> (bool, bool) {
+        (S::Machine::space_request(0, 0).is_some(), S::Machine::damage_request(LogId(0), 1).is_some())
+    }
+
+    fn has_fixed_clocks(&self) -> bool {
+        let Limits { ticks, drift, .. } = *self.limits();
+        let fits = |by: &i64| {
+            *by > 0 && (self.spec().nodes() == 1 || drift.is_none_or(|most| by.unsigned_abs() <= most))
+        };
+        ticks == Some(0) || !self.spec().ticks().iter().any(fits)
+    }
+
+    fn lacks_request_count(&self) -> bool {
+        lacks_count(self.spec(), *self.limits())
     }
 
     fn with_empty_caches(&self) -> Box<dyn AnyRules> {
@@ -312,7 +347,7 @@ impl<S: Spec> AnyRules for Rules<S> {
         let mut count_if_fair = |action: &ActionOf<S>, bound| {
             // Don't count a withheld `Duplicate`. Fairness requires that a message is eventually delivered,
             // not that it is duplicated.
-            if !matches!(action, Action::Duplicate(..)) && self.spec().fairness(action) != Fairness::Unfair {
+            if !matches!(action, Action::Duplicate(..)) && self.fairness(action) != Fairness::Unfair {
                 count_withheld(fair, bound);
             }
         };
@@ -324,7 +359,7 @@ impl<S: Spec> AnyRules for Rules<S> {
                     resets: self.resets(action, applied.timers_set()),
                     next: AnyWorld::new(applied.world),
                     action: AnyAction::of::<S>(action),
-                    fairness: self.spec().fairness(action),
+                    fairness: self.fairness(action),
                     class: fairness_class(action),
                 }),
                 Err(Refused::Bound(bound)) => {
@@ -341,7 +376,7 @@ impl<S: Spec> AnyRules for Rules<S> {
         let world = world.typed::<S>();
         let mut steps = Vec::new();
         let mut add = |action: &ActionOf<S>, bound| {
-            if self.spec().fairness(action) != Fairness::Unfair {
+            if self.fairness(action) != Fairness::Unfair {
                 steps.push(WithheldStep {
                     action: AnyAction::of::<S>(action),
                     class: fairness_class(action),
@@ -460,7 +495,7 @@ impl<S: Spec> AnyRules for Rules<S> {
     }
 
     fn keeps_equal_messages(&self) -> bool {
-        self.spec().keeps_equal_messages()
+        self.keeps_equal_messages()
     }
 
     fn describe_world(&self, world: &AnyWorld) -> String {
@@ -481,9 +516,9 @@ impl<S: Spec> AnyRules for Rules<S> {
         self.spec().phase_label(&world.typed::<S>().node(id)?.machine)
     }
 
-    fn crash_effects(&self, world: &AnyWorld, id: NodeId, kept: usize) -> Vec<String> {
+    fn crash_effects(&self, world: &AnyWorld, id: NodeId, cut: CrashCut) -> Vec<String> {
         let Some(node) = world.typed::<S>().node(id) else { return Vec::new() };
-        crash_effects(self.spec(), node, kept)
+        crash_effects(self.spec(), node, cut)
     }
 }
 

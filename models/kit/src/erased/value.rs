@@ -13,7 +13,7 @@ use super::downcast;
 use crate::network::Envelope;
 use crate::replay::{RecordedTrace, RecordedTraceOf, Trace, TraceOf};
 use crate::spec::Spec;
-use crate::world::{Action, ActionOf, Script};
+use crate::world::{Action, ActionOf, CrashPoint, Script};
 
 /// An action of any protocol.
 pub(crate) type AnyAction = Action<AnyValue, AnyValue, AnyValue>;
@@ -151,6 +151,16 @@ impl<M, T, R> Action<M, T, R> {
         timer: impl Fn(&T) -> Result<U, E>,
         request: impl Fn(&R) -> Result<Q, E>,
     ) -> Result<Action<N, U, Q>, E> {
+        self.try_map_by(&message, &timer, &request)
+    }
+
+    /// The body of `try_map`. It calls itself for an interrupted step, so it cannot be generic in its closures.
+    fn try_map_by<N, U, Q, E>(
+        &self,
+        message: &dyn Fn(&M) -> Result<N, E>,
+        timer: &dyn Fn(&T) -> Result<U, E>,
+        request: &dyn Fn(&R) -> Result<Q, E>,
+    ) -> Result<Action<N, U, Q>, E> {
         let envelope = |it: &Envelope<M>| -> Result<_, E> {
             Ok(Envelope { from: it.from, to: it.to, message: message(&it.message)? })
         };
@@ -162,8 +172,14 @@ impl<M, T, R> Action<M, T, R> {
             Self::Fire(node, fired, _) => Action::Fire(*node, timer(fired)?, script),
             Self::Request(node, asked, _) => Action::Request(*node, request(asked)?, script),
             Self::Flush(node) => Action::Flush(*node),
-            Self::Inbox(node, _) => Action::Inbox(*node, script),
-            Self::Crash(node, kept, _) => Action::Crash(*node, *kept, script),
+            Self::Inbox(node, pick, _) => Action::Inbox(*node, *pick, script),
+            Self::Crash(node, CrashPoint::Pending(cut), _) => {
+                Action::Crash(*node, CrashPoint::Pending(*cut), script)
+            }
+            Self::Crash(node, CrashPoint::InStep { step, outputs }, _) => {
+                let step = Box::new(step.try_map_by(message, timer, request)?);
+                Action::Crash(*node, CrashPoint::InStep { step, outputs: *outputs }, script)
+            }
             Self::WrongStart(node, mistake, _) => Action::WrongStart(*node, *mistake, script),
             Self::Tick(node, by) => Action::Tick(*node, *by),
         })

@@ -8,7 +8,7 @@ use quorate::time::Time;
 
 use super::{AnyEnvelope, AnyValue, downcast, wrong_type};
 use crate::network::Envelope;
-use crate::node::{Node, PendingInput};
+use crate::node::{CrashCut, InboxPick, Node, PendingInput};
 use crate::spec::{Spec, TimerOf};
 use crate::world::{Spent, World};
 
@@ -45,7 +45,9 @@ pub(crate) trait AnyNode {
     /// The number of records that are not durable yet.
     fn pending_record_count(&self) -> usize;
     /// See [`Node::crash_points`].
-    fn crash_points(&self) -> Vec<usize>;
+    fn crash_points(&self) -> Vec<CrashCut>;
+    /// The ways in which the node can receive an input from its inbox.
+    fn picks(&self) -> Vec<InboxPick>;
     /// The timers that are set.
     fn timers(&self) -> Vec<AnyValue>;
     fn is_set(&self, timer: &AnyValue) -> bool;
@@ -168,9 +170,14 @@ impl<S: Spec> AnyNode for Node<S> {
         self.pending_records().count()
     }
 
-    fn crash_points(&self) -> Vec<usize> {
-        let points: &mut dyn Iterator<Item = usize> = &mut self.crash_points();
-        points.collect()
+    fn crash_points(&self) -> Vec<CrashCut> {
+        self.crash_points()
+    }
+
+    fn picks(&self) -> Vec<InboxPick> {
+        let mut picks = Vec::new();
+        self.for_each_pick(&mut |pick| picks.push(pick));
+        picks
     }
 
     fn timers(&self) -> Vec<AnyValue> {

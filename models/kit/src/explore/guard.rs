@@ -17,9 +17,9 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use quorate::id::{NodeId, Permutation};
 
-use super::purity::REPEATABLE;
 use crate::basics::Kind;
 use crate::erased::{AnyRules, AnyTrace, AnyWorld};
+use crate::gaps::REPEATABLE;
 use crate::hash::Set;
 use crate::panics::{catch_panic, take_property_panic};
 use crate::per_thread::PerThread;

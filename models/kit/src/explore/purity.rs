@@ -17,14 +17,11 @@ use super::search::follow;
 use super::shortest::{untraced, violation_at_end};
 use crate::engine::{POLL_STATES, Progress, RunOptions};
 use crate::erased::{AnyRules, AnyWorld};
+use crate::gaps::REPEATABLE;
 use crate::replay::Header;
 use crate::report::Violation;
 use crate::usage::Usage;
 use crate::world::{SEARCH_LIMITS, Withheld};
-
-/// The property that is reported when the replicas disagree. Typical causes are the system clock, a random
-/// number and the iteration order of a `HashMap`.
-pub(super) const REPEATABLE: &str = "steps and properties are deterministic";
 
 /// How many states the determinism check explores, in breadth-first order.
 const STATES_MAX: usize = 1024;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use super::engine::shortest_path;
-use super::purity::REPEATABLE;
 use super::search::follow;
 use crate::engine::{Progress, RunOptions};
 use crate::erased::{AnyRules, AnyTrace};
+use crate::gaps::REPEATABLE;
 use crate::replay::{Header, RecordedTrace};
 use crate::report::Violation;
 use crate::world::Action;

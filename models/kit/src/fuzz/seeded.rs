@@ -11,7 +11,7 @@ use crate::numbers::count;
 use crate::report::Verdict;
 use crate::scope_summary::ScopeSummary;
 use crate::simulate::{Rng, to_usize};
-use crate::spec::{Claim, Spec};
+use crate::spec::{Claim, Spec, Waiver};
 use crate::walk::walk_with_late_faults;
 use crate::world::{COMMON_PROPERTIES, Limits, Rules, Withheld, World};
 
@@ -30,15 +30,15 @@ pub struct WalkSummary {
 /// `limits` can be far wider than in a search, but the spec's own bounds still apply. The summary that this function prints names
 /// each bound that withheld an action.
 ///
-/// A walk proves nothing about the states that it misses. So this function only prints and returns how many walks have met each
-/// `sometimes`. The summary names each unmet premise, and each `LeadsTo`, as not judged.
+/// A walk proves nothing about the states that it misses. The summary and the result say how many walks have met each
+/// `sometimes`. No walk can judge a `LeadsTo`, so the summary names each as not judged.
 ///
 /// With an odd seed, crashes and duplicates begin at a random point of the walk, so that they also meet late states.
-/// Only a search tests that steps are pure.
 ///
 /// # Panics
 /// If a property is violated: with the seed, a short trace, and the files of [`fuzz::world`](super::world()). Also if no machine
-/// acts, or if the walks lack some behaviour of the machines without a [`Waiver`](crate::spec::Waiver).
+/// acts. Also, unless the spec has a [`Waiver`] for that, if no walk meets a premise or a `sometimes`, or if the walks lack some
+/// behaviour of the machines.
 #[track_caller]
 pub fn assert_walks_hold<S: Spec>(
     spec: S,
@@ -94,8 +94,27 @@ pub fn assert_walks_hold<S: Spec>(
         "VACUOUS: no machine has acted, with the seeds {seeds:?} and {actions_max} actions for each. Raise those, offer a request or \
          set a timer, and raise the limits that are 0"
     );
+    if let Some(unmet) = unmet_claim(&rules, &summary) {
+        panic!(
+            "VACUOUS: no walk has met {unmet}. Take more or longer walks, or raise the limits. If a search meets it, return \
+             `Waiver::UnmetInWalks` from `Spec::waivers`"
+        );
+    }
     print_summary(&rules, &summary, seeds.end - seeds.start, &withheld);
     summary
+}
+
+/// Names a `sometimes` property or a premise that no walk has met, unless the spec waives that.
+fn unmet_claim(rules: &dyn AnyRules, reached: &WalkSummary) -> Option<String> {
+    if rules.waives(Waiver::UnmetInWalks) {
+        return None;
+    }
+    let goal = reached.sometimes.iter().find(|(_, walks)| *walks == 0);
+    let mut own = rules.properties().enumerate().skip(COMMON_PROPERTIES.len());
+    let premise = own.find(|(index, _)| rules.is_premise_met(*index) == Some(false));
+    let premise = premise.filter(|_| !rules.waives(Waiver::UnmetPremises));
+    let goal = goal.map(|(name, _)| format!("the `sometimes` \"{name}\""));
+    goal.or(premise.map(|(_, (name, _))| format!("the premise of \"{name}\"")))
 }
 
 fn print_summary(rules: &dyn AnyRules, reached: &WalkSummary, walks: u64, withheld: &Withheld) {

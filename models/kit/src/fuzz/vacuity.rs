@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use crate::basics::{Bounds, Kind};
 use crate::erased::{AnyRules, AnyWorld};
-use crate::gaps::{add_gaps, remedy};
-use crate::report::{Report, Verdict};
+use crate::gaps::{CLOCK_MOVES, add_gaps, remedy};
+use crate::report::{PropertyReport, Report, Verdict};
 use crate::world::Withheld;
 
 /// `check_active` gives up after this many states, and then assumes that the world is fine.
@@ -20,22 +20,23 @@ const INACTIVE: &str = "VACUOUS: no input can make a machine of this world act. 
 /// node. `None` if there is no such gap.
 pub(super) fn gap_of_steps(rules: &dyn AnyRules) -> Option<String> {
     // Leave out the `Sometimes` gaps. They say that something never happens, which a single fuzzer input
-    // cannot show.
-    first_gap(rules, &[Kind::Always])
+    // cannot show. The exception is a clock that no input could move.
+    first_gap(rules, |gap| gap.kind == Kind::Always || gap.name == CLOCK_MOVES && rules.has_fixed_clocks())
 }
 
 /// Like [`gap_of_steps`], for use after many long walks. Those can also show that something never happens,
 /// such as a clock that never moves.
 pub(super) fn gap_of_walks(rules: &dyn AnyRules) -> Option<String> {
-    first_gap(rules, &[Kind::Always, Kind::Sometimes])
+    first_gap(rules, |_| true)
 }
 
-fn first_gap(rules: &dyn AnyRules, kinds: &[Kind]) -> Option<String> {
+fn first_gap(rules: &dyn AnyRules, counts: impl Fn(&PropertyReport) -> bool) -> Option<String> {
     let mut report = Report::empty("fuzz", Bounds::new(), Duration::ZERO);
     add_gaps(rules, &mut report);
-    let gap = report.properties.iter().find(|property| kinds.contains(&property.kind))?;
+    let gap = report.properties.iter().find(|property| counts(property))?;
     let verdict = Verdict::Violated(gap.name);
-    Some(format!("{}\n{}", verdict.text(), remedy(verdict).unwrap_or_default()))
+    let remedy = remedy(verdict).unwrap_or_default().to_owned();
+    Some([vec![verdict.text()], rules.notes(), vec![remedy]].concat().join("\n"))
 }
 
 /// Checks, by a small breadth-first search, that some machine in this world can make progress. Called when

@@ -28,7 +28,8 @@ use crate::world::{Limits, Rules, Withheld, World};
 ///   temporary directory (`TMPDIR`). The commands `replay`, `minimise` and `draw` accept the file for a world with the same spec,
 ///   whatever the limits of that world.
 /// - A gap that a single step shows, unless the spec has its [`Waiver`](crate::spec::Waiver): the step sends more messages than may
-///   be in flight, or sends one to an unknown node. Only an exhaustive check reports a clock that never moves, or an unmet premise.
+///   be in flight, sends one to an unknown node, reads a clock that cannot move, or is not deterministic. One input cannot show
+///   that a premise is never met.
 /// - A world in which nothing can happen, whatever the input. That takes a search of at most 1,024 states, so it can miss a world
 ///   whose ticks are unlimited.
 ///

@@ -9,7 +9,7 @@ use crate::draw::{
     Delivery, Drawing, Lane, LocalKind, PhaseSpan, ROWS_MAX, Row, RowKind, UndeliveredMessage,
 };
 use crate::erased::{AnyAction, AnyEnvelope, AnyRules, AnyWorld};
-use crate::world::{Action, Script};
+use crate::world::{Action, CrashPoint, Script};
 
 /// Replays a trace and builds its drawing.
 pub(super) fn drawing(
@@ -48,7 +48,10 @@ pub(super) fn drawing(
         for notice in rules.notice_texts(&world, action) {
             scene.extend_last_label(notice);
         }
-        scene.update_messages(action, &next);
+        if let Action::Crash(_, CrashPoint::InStep { .. }, _) = action {
+            scene.extend_last_label("crash and restart".to_owned());
+        }
+        scene.update_messages(action.step(), &next);
         scene.update_phases(&next);
         world = next;
     }
@@ -123,10 +126,11 @@ impl<'a> DrawingBuilder<'a> {
             }
             Action::Request(node, ..) => (*node, LocalKind::Request, vec![self.action_text(world, action)]),
             Action::Flush(node) => (*node, LocalKind::Disk, vec![self.action_text(world, action)]),
-            Action::Inbox(node, _) => (*node, LocalKind::Inbox, vec![self.action_text(world, action)]),
+            Action::Inbox(node, ..) => (*node, LocalKind::Inbox, vec![self.action_text(world, action)]),
             Action::Tick(node, _) => (*node, LocalKind::Clock, vec![self.action_text(world, action)]),
-            Action::Crash(node, kept, _) => {
-                let parts = self.rules.crash_effects(world, *node, *kept);
+            Action::Crash(_, CrashPoint::InStep { step, .. }, _) => return self.row_kind(world, step),
+            Action::Crash(node, CrashPoint::Pending(cut), _) => {
+                let parts = self.rules.crash_effects(world, *node, *cut);
                 (*node, LocalKind::Crash, [vec!["crash and restart".to_owned()], parts].concat())
             }
             Action::WrongStart(node, ..) => (*node, LocalKind::Crash, vec![self.action_text(world, action)]),

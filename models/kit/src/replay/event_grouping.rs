@@ -34,7 +34,7 @@ pub(crate) fn is_same_event<M, T, R>(before: &Action<M, T, R>, action: &Action<M
 /// The node of a flush or an inbox read; `None` for other actions.
 const fn local_work_node<M, T, R>(action: &Action<M, T, R>) -> Option<NodeId> {
     match action {
-        Action::Flush(node) | Action::Inbox(node, _) => Some(*node),
+        Action::Flush(node) | Action::Inbox(node, ..) => Some(*node),
         _ => None,
     }
 }

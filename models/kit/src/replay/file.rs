@@ -31,8 +31,9 @@ use super::{Trace, TraceError, TraceErrorKind};
 use crate::basics::Level;
 use crate::erased::{AnyAction, AnyRules, AnyValue};
 use crate::network::Envelope;
+use crate::node::{CrashCut, InboxPick};
 use crate::spec::Spec;
-use crate::world::{Action, ActionOf, Limits, Mistake, Rules, Script};
+use crate::world::{Action, ActionOf, CrashPoint, Limits, Mistake, Rules, Script};
 
 /// The newest version of trace files that this release reads and writes.
 pub const VERSION: u64 = 3;
@@ -399,9 +400,9 @@ struct Line<V> {
     #[serde(skip_serializing_if = "Option::is_none")]
     flush: Option<NodeLine>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    inbox: Option<NodeLine>,
+    inbox: Option<InboxLine>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    crash: Option<CrashLine>,
+    crash: Option<CrashLine<V>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     wrong_start: Option<WrongStartLine>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -444,10 +445,28 @@ struct NodeLine {
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct CrashLine {
+struct InboxLine {
     node: NodeId,
-    /// How many of the node's pending effects took effect before the crash.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    position: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reread: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    entries: Option<usize>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct CrashLine<V> {
+    node: NodeId,
+    /// How many of the node's pending effects took effect before the crash. With `during`, how many outputs of that
+    /// step left the node.
     kept: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lost_from: Option<usize>,
+    /// The step that the crash interrupts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    during: Option<Box<Line<V>>>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -500,8 +519,17 @@ impl<V: Clone> Line<V> {
         actions.extend(self.fire.map(|fired| Action::Fire(fired.node, fired.timer, choices.clone())));
         actions.extend(self.request.map(|asked| Action::Request(asked.node, asked.request, choices.clone())));
         actions.extend(self.flush.map(|at| Action::Flush(at.node)));
-        actions.extend(self.inbox.map(|at| Action::Inbox(at.node, choices.clone())));
-        actions.extend(self.crash.map(|crashed| Action::Crash(crashed.node, crashed.kept, choices.clone())));
+        if let Some(InboxLine { node, position, reread, entries }) = self.inbox {
+            let pick = InboxPick { position: position.unwrap_or(0), reread, entries };
+            actions.push(Action::Inbox(node, pick, choices.clone()));
+        }
+        if let Some(CrashLine { node, kept, lost_from, during }) = self.crash {
+            let point = match during {
+                Some(step) => CrashPoint::InStep { step: Box::new(step.action()?), outputs: kept },
+                None => CrashPoint::Pending(CrashCut { kept, lost_from }),
+            };
+            actions.push(Action::Crash(node, point, choices.clone()));
+        }
         let started = self.wrong_start;
         actions.extend(started.map(|started| Action::WrongStart(started.node, started.mistake, choices)));
         actions.extend(self.tick.map(|ticked| Action::Tick(ticked.node, ticked.by_ns)));
@@ -526,8 +554,18 @@ impl<V: Clone> Line<V> {
                 line.request = Some(RequestLine { node: *node, request: request.clone() });
             }
             Action::Flush(node) => line.flush = Some(NodeLine { node: *node }),
-            Action::Inbox(node, _) => line.inbox = Some(NodeLine { node: *node }),
-            Action::Crash(node, kept, _) => line.crash = Some(CrashLine { node: *node, kept: *kept }),
+            Action::Inbox(node, InboxPick { position, reread, entries }, _) => {
+                let position = Some(*position).filter(|position| *position > 0);
+                line.inbox = Some(InboxLine { node: *node, position, reread: *reread, entries: *entries });
+            }
+            Action::Crash(node, CrashPoint::Pending(CrashCut { kept, lost_from }), _) => {
+                line.crash =
+                    Some(CrashLine { node: *node, kept: *kept, lost_from: *lost_from, during: None });
+            }
+            Action::Crash(node, CrashPoint::InStep { step, outputs }, _) => {
+                let during = Some(Box::new(Self::of(step)));
+                line.crash = Some(CrashLine { node: *node, kept: *outputs, lost_from: None, during });
+            }
             Action::WrongStart(node, mistake, _) => {
                 line.wrong_start = Some(WrongStartLine { node: *node, mistake: *mistake });
             }

@@ -4,15 +4,16 @@ use std::fmt::Write as _;
 
 use quorate::id::NodeId;
 use quorate::ledger::{Output, OutputOf, PendingEffect};
+use quorate::machine::Input;
 
 use super::TraceOf;
 use super::changes::changed_fields;
 use crate::erased::{AnyAction, AnyEnvelope, AnyRules, AnyTrace, AnyWorld};
 use crate::network::Envelope;
-use crate::node::{Node, PendingInput, PendingInputOf};
+use crate::node::{CrashCut, InboxPick, Node, PendingInput, PendingOf};
 use crate::panics::catch_panic;
-use crate::spec::{CellOf, EntryOf, MessageOf, NoticeOf, Shown, Spec};
-use crate::world::{Action, ActionOf, Mistake, Refused, Rules, TOO_WIDE, World};
+use crate::spec::{MessageOf, Shown, Spec};
+use crate::world::{Action, ActionOf, CrashPoint, Mistake, Refused, Rules, TOO_WIDE, World};
 
 impl<S: Spec> Rules<S> {
     /// A trace, one readable line for each action.
@@ -74,6 +75,12 @@ impl<S: Spec> Rules<S> {
             Action::Drop(envelope) if self.is_lossless() => {
                 format!("{} (late: it arrives after this trace)", envelope_text(self.spec(), envelope))
             }
+            Action::Crash(_, CrashPoint::InStep { step, outputs }, _) => {
+                let whole = self.apply_in_place(&mut world.clone(), step).ok().flatten();
+                let lost = whole.iter().flat_map(|transition| transition.outputs()).skip(*outputs);
+                let lost: Vec<_> = lost.map(|output| output_text(self.spec(), output)).collect();
+                format!("{}, losing {}", describe_action(self.spec(), world, action), lost.join("; "))
+            }
             _ => describe_action(self.spec(), world, action),
         }
     }
@@ -86,7 +93,7 @@ impl<S: Spec> Rules<S> {
         }
         let Ok(Some(transition)) = self.apply_in_place(&mut world.clone(), action) else { return false };
         let mut network = world.network.clone();
-        if let Action::Deliver(envelope, _) = action {
+        if let Action::Deliver(envelope, _) = action.step() {
             network.remove(envelope);
         }
         self.send_all(&mut network, &transition)
@@ -140,7 +147,7 @@ impl dyn AnyRules {
             line.push_str(if self.keeps_equal_messages() {
                 "  (its message merges with an equal one that waits for the same fsync, as in a real node)"
             } else {
-                "  (its message merges with an equal one: see `keeps_equal_messages`)"
+                "  (its message merges with an equal one: see `merges_equal_messages`)"
             });
         }
         if let Some(property) = after.violated_property() {
@@ -179,7 +186,7 @@ impl dyn AnyRules {
                 _,
                 Action::Fire(id, ..)
                 | Action::Flush(id)
-                | Action::Inbox(id, _)
+                | Action::Inbox(id, ..)
                 | Action::Crash(id, ..)
                 | Action::WrongStart(id, ..),
             ) if !is_there(id) => {
@@ -190,7 +197,11 @@ impl dyn AnyRules {
             }
             (_, Action::Fire(..)) => "that timer is not set".to_owned(),
             (_, Action::Flush(_)) => "nothing waits to become durable".to_owned(),
-            (_, Action::Inbox(..)) => "the inbox of the node is empty".to_owned(),
+            (_, Action::Inbox(_, InboxPick::NEXT, _)) => "the inbox of the node is empty".to_owned(),
+            (_, Action::Inbox(..)) => "the inbox of the node has no such input".to_owned(),
+            (_, Action::Crash(_, CrashPoint::InStep { .. }, _)) => {
+                "the interrupted step is impossible here, or has too few outputs".to_owned()
+            }
             (_, Action::Crash(id, ..)) => {
                 let held = world.node(*id).map_or(0, |node| node.pending_changes());
                 format!("only {held} effects are pending, so `kept` cannot be larger")
@@ -235,17 +246,17 @@ fn describe_action<S: Spec>(spec: &S, world: &World<S>, action: &ActionOf<S>) ->
             let record = record.map(|record| spec.show(&Shown::Record(record)));
             format!("{id}: durable: {}", record.unwrap_or_else(|| "nothing".to_owned()))
         }
-        Action::Inbox(id, _) => {
-            let owed = node(id).and_then(|node| node.inbox.front());
-            format!(
-                "{id}: {}",
-                owed.map_or_else(|| "takes nothing".to_owned(), |owed| inbox_text(spec, owed))
-            )
+        Action::Inbox(id, pick, _) => {
+            let text = node(id).and_then(|node| inbox_text(spec, *id, node, *pick));
+            format!("{id}: {}", text.unwrap_or_else(|| "takes nothing".to_owned()))
         }
-        Action::Crash(id, kept, _) => {
-            let parts = node(id).map_or_else(Vec::new, |node| crash_effects(spec, node, *kept));
+        Action::Crash(id, CrashPoint::Pending(cut), _) => {
+            let parts = node(id).map_or_else(Vec::new, |node| crash_effects(spec, node, *cut));
             let parts = if parts.is_empty() { "with nothing held".to_owned() } else { parts.join(" | ") };
             format!("{id}: crash, {parts}")
+        }
+        Action::Crash(id, CrashPoint::InStep { step, .. }, _) => {
+            format!("{}, and {id} crashes during that step", describe_action(spec, world, step))
         }
         Action::WrongStart(id, mistake, _) => match node(id) {
             Some(node) => wrong_start(spec, *id, node, *mistake),
@@ -262,7 +273,10 @@ fn describe_action<S: Spec>(spec: &S, world: &World<S>, action: &ActionOf<S>) ->
 
 /// Describes a `WrongStart` action: the operator's mistake, and whether recovery accepted the disk.
 fn wrong_start<S: Spec>(spec: &S, id: NodeId, node: &Node<S>, mistake: Mistake) -> String {
-    let lost = crash_effects(spec, node, 0).pop().map(|lost| format!(", {lost}")).unwrap_or_default();
+    let lost = crash_effects(spec, node, CrashCut::after(0))
+        .pop()
+        .map(|lost| format!(", {lost}"))
+        .unwrap_or_default();
     let found = catch_panic(|| spec.wrong_start(id, mistake, node.disk(), node.applied)).flatten();
     let answer = match found.map(|found| found.recovered) {
         Some(Ok(_)) => "accepted".to_owned(),
@@ -276,44 +290,42 @@ fn envelope_text<S: Spec>(spec: &S, envelope: &Envelope<MessageOf<S>>) -> String
     format!("{} -> {}: {}", envelope.from, envelope.to, spec.show(&Shown::Message(&envelope.message)))
 }
 
-/// Describes an entry of a node's inbox.
-fn inbox_text<S: Spec>(spec: &S, owed: &PendingInputOf<S>) -> String {
-    match owed {
-        PendingInput::Request(request) => {
-            format!("responds: {}", spec.show(&Shown::Request(request)))
-        }
-        PendingInput::Loopback(message) => {
-            format!("hears itself: {}", spec.show(&Shown::Message(message)))
-        }
-        PendingInput::Loaded { log, from, entries } => {
+/// Describes the input that node `id` receives from its inbox; `None` if `pick` is impossible.
+fn inbox_text<S: Spec>(spec: &S, id: NodeId, node: &Node<S>, pick: InboxPick) -> Option<String> {
+    let mut text = match node.picked_input(id, pick)? {
+        Input::Request(request) => format!("responds: {}", spec.show(&Shown::Request(&request))),
+        Input::Message { message, .. } => format!("hears itself: {}", spec.show(&Shown::Message(&message))),
+        Input::Loaded { log, from, entries } => {
             let entries: Vec<_> = entries.iter().map(|entry| spec.show(&Shown::Entry(entry))).collect();
             format!("read back from {log}, {from} and on: [{}]", entries.join(", "))
         }
-    }
+        _ => return None,
+    };
+    let is_load_late = matches!(node.inbox.front(), Some(PendingInput::Loaded { .. }));
+    let remarks = [
+        (pick.position > 0 && is_load_late, " (it overtakes a load)"),
+        (pick.position > 0 && !is_load_late, " (it overtakes a response of the application)"),
+        (pick.reread.is_some(), " (the load sees later records of the same fsync)"),
+        (pick.entries.is_some(), " (only some of the entries)"),
+    ];
+    text.extend(remarks.into_iter().filter(|(applies, _)| *applies).map(|(_, remark)| remark));
+    Some(text)
 }
 
-/// Describes which of the node's pending effects take effect if it crashes after `kept` changes, and which
-/// are lost.
-pub(crate) fn crash_effects<S: Spec>(spec: &S, node: &Node<S>, kept: usize) -> Vec<String> {
-    let mut held = Vec::new();
-    for effect in node.ledger.kept_by_crash(usize::MAX) {
-        held.push(held_text(spec, &effect));
+/// Describes which of the node's pending effects take effect if it crashes at `cut`, and which are lost.
+pub(crate) fn crash_effects<S: Spec>(spec: &S, node: &Node<S>, cut: CrashCut) -> Vec<String> {
+    let (mut done, mut lost) = (Vec::new(), Vec::new());
+    for (position, effect) in node.ledger.kept_by_crash(usize::MAX).enumerate() {
+        let fate = if cut.keeps(position, &effect) { &mut done } else { &mut lost };
+        fate.push(held_text(spec, &effect));
     }
-    kept_and_lost(&held, kept)
-}
-
-fn kept_and_lost(held: &[String], kept: usize) -> Vec<String> {
-    let (done, lost) = held.split_at(kept.min(held.len()));
     let parts = [("after", done), ("losing", lost)].into_iter().filter(|(_, effects)| !effects.is_empty());
     parts.map(|(fate, effects)| format!("{fate} {}", effects.join("; "))).collect()
 }
 
 /// Describes an effect that is still pending in the ledger: a record that is not durable yet, or an output
 /// that waits for one.
-fn held_text<S: Spec>(
-    spec: &S,
-    held: &PendingEffect<MessageOf<S>, CellOf<S>, EntryOf<S>, NoticeOf<S>>,
-) -> String {
+fn held_text<S: Spec>(spec: &S, held: &PendingOf<S>) -> String {
     match held {
         PendingEffect::Record(record) => {
             format!("write: {}", spec.show(&Shown::Record(record)))

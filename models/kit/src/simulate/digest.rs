@@ -14,6 +14,7 @@ use quorate::id::NodeId;
 use siphasher::sip128::{Hasher128, SipHasher13};
 
 use crate::erased::{AnyAction, AnyValue};
+use crate::node::InboxPick;
 use crate::world::Action;
 
 /// The trace hash of one or more seeds.
@@ -82,10 +83,21 @@ impl Digest {
                 self.value(request);
             }
             Action::Flush(node) => self.place(5, *node, &[]),
-            Action::Inbox(node, script) => self.place(6, *node, script),
-            Action::Crash(node, kept, script) => {
+            Action::Inbox(node, pick, script) => {
+                self.place(6, *node, script);
+                if *pick != InboxPick::NEXT {
+                    self.word(pick.position as u64);
+                    self.word(pick.reread.map_or(0, |at| at as u64 + 1));
+                    self.word(pick.entries.unwrap_or(0) as u64);
+                }
+            }
+            // A simulation never interrupts a step, so the cut describes the whole crash.
+            Action::Crash(node, point, script) => {
                 self.place(7, *node, script);
-                self.word(*kept as u64);
+                self.word(point.cut().kept as u64);
+                if let Some(position) = point.cut().lost_from {
+                    self.word(position as u64);
+                }
             }
             Action::WrongStart(node, mistake, script) => {
                 self.place(9, *node, script);

@@ -24,6 +24,7 @@ pub(super) trait AnySimulated: AnyRules {
     fn simpler(&self) -> Vec<Box<dyn AnySimulated>>;
 
     fn nodes(&self) -> usize;
+    fn has_ordered_channels(&self) -> bool;
     /// Whether the machines read their clocks.
     fn reads_clocks(&self) -> bool;
     fn detection_time(&self) -> Duration;
@@ -143,6 +144,10 @@ impl<S: Simulated> AnySimulated for Rules<S> {
             simpler.push(Box::new(super::rules(spec)));
         }
         simpler
+    }
+
+    fn has_ordered_channels(&self) -> bool {
+        self.spec().has_ordered_channels()
     }
 
     fn nodes(&self) -> usize {

@@ -23,8 +23,8 @@ use network::{ActivePartition, Link};
 
 /// A scheduled event.
 enum Scheduled {
-    /// A copy of a message arrives.
-    Message(Sent),
+    /// A copy of a message arrives. The number counts the copies that its link has carried, from 1.
+    Message(Sent, u64),
     /// A timer expires. The number comes from `Host::set_timer`, and lets us ignore the event if the timer
     /// was reset since.
     Timer(NodeId, AnyValue, u64),
@@ -116,7 +116,7 @@ impl<'a> Phase<'a> {
             queue: Queue::new(),
             hosts: Vec::with_capacity(nodes),
             copies: Vec::new(),
-            links: vec![Link { last_arrival: now, busy_until: 0 }; nodes * nodes * 2],
+            links: vec![Link { last_arrival: now, busy_until: 0, sent: 0, delivered: 0 }; nodes * nodes * 2],
             cut: vec![0; nodes],
             partition: None,
             target_tracker,
@@ -135,6 +135,8 @@ impl<'a> Phase<'a> {
         for flying in self.rules.in_flight(&self.world) {
             self.schedule_delivery(flying, self.now);
         }
+        // The world does not know the order in which these messages were sent, so ordered channels lose them.
+        self.links.iter_mut().for_each(|link| link.delivered = link.sent);
         for id in self.world.ids() {
             self.begin_node(id);
         }
@@ -189,7 +191,7 @@ impl<'a> Phase<'a> {
         let Some((at, due)) = self.queue.pop() else { return Ok(false) };
         self.now = self.now.max(at);
         match due {
-            Scheduled::Message(flying) => self.deliver(flying)?,
+            Scheduled::Message(flying, serial) => self.deliver(flying, serial)?,
             Scheduled::Timer(id, timer, expiry) => self.expire(id, timer, expiry)?,
             Scheduled::Flush(id, life) => self.flush(id, life)?,
             Scheduled::Inbox(id, life) => self.read_inbox(id, life)?,

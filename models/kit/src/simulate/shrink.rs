@@ -16,8 +16,9 @@ use super::run::{Run, SeedFailure};
 use super::timeline::Timeline;
 use super::{ANSWERED_ONCE, CANARY, NOTHING_WITHHELD};
 use crate::erased::{AnyAction, AnyEnvelope, AnyWorld};
+use crate::node::CrashCut;
 use crate::replay::{count_events, merge_position, move_item};
-use crate::world::{Action, node_index};
+use crate::world::{Action, CrashPoint, node_index};
 
 /// The maximum number of actions that shrinking may replay in total.
 const BUDGET: u64 = 3_000_000;
@@ -278,9 +279,14 @@ fn similar_action(spec: &dyn AnySimulated, world: &AnyWorld, action: &AnyAction)
         Action::Drop(envelope) => Some(Action::Drop(spec.similar_envelope(world, envelope)?)),
         Action::Fire(id, timer, _) => node(*id)?.is_set(timer).then(|| action.clone()),
         Action::Flush(id) => node(*id)?.has_pending().then(|| action.clone()),
-        Action::Inbox(id, _) => node(*id)?.has_input().then(|| action.clone()),
-        Action::Crash(id, kept, script) => {
-            Some(Action::Crash(*id, (*kept).min(node(*id)?.pending_changes()), script.clone()))
+        Action::Inbox(id, pick, script) => {
+            let picks = node(*id)?.picks();
+            let pick = picks.iter().find(|offered| *offered == pick).or(picks.first())?;
+            Some(Action::Inbox(*id, *pick, script.clone()))
+        }
+        Action::Crash(id, point, script) => {
+            let cut = CrashCut { kept: point.cut().kept.min(node(*id)?.pending_changes()), ..point.cut() };
+            Some(Action::Crash(*id, CrashPoint::Pending(cut), script.clone()))
         }
         Action::Request(id, request, script) => {
             let request = spec.request_like(world, request);

@@ -23,8 +23,8 @@ pub enum Waiver {
     /// [premise](super::Property::with_premise). The command line still requires that some world of the
     /// protocol meets it.
     UnmetPremises,
-    /// A [`Check`](crate::check::Check) does not run steps repeatedly to detect nondeterminism, because other
-    /// checks already do. The function [`assert_holds`](crate::assert_holds) ignores this waiver.
+    /// Steps are not run repeatedly to detect nondeterminism, because other checks already do that.
+    /// [`assert_all_hold`](crate::assert_all_hold) ignores this waiver.
     Repetition,
     /// Worlds and simulations call neither [`origin`](quorate::machine::Machine::origin) nor
     /// [`admit_message`](quorate::machine::Machine::admit_message): each message that arrives is stepped.
@@ -36,4 +36,28 @@ pub enum Waiver {
     /// A search relies on the [claim of symmetry](super::Spec::is_symmetric) without verifying it. That saves time,
     /// but a false claim can then hide a bug or report one that does not exist. Use it only if another run verifies the claim.
     TrustedSymmetry,
+    /// [Random walks](crate::assert_walks_hold) need not meet every premise and every `sometimes` property. A search
+    /// still must.
+    UnmetInWalks,
+    /// A safety world may skip the spec's `LeadsTo` claims, and a liveness world its `sometimes` properties, although no
+    /// other world of the same run judges them.
+    SkippedClaims,
+    /// A `LeadsTo` is judged although a bound withholds an action that fairness demands. That can make a false claim
+    /// hold: if a bound ends the heartbeats that reset a timer, the timer expires in the world and never in a real node.
+    BoundedFairness,
+    /// A `LeadsTo` that allows requests for ever is judged although [`Limits::requests`](crate::world::Limits::requests)
+    /// ends them. Starvation then goes unnoticed.
+    EndingRequests,
+    /// A [bound](super::Spec::exceeded_bound) of the spec withholds the first start of a node, or some of its choices.
+    BoundedStart,
+    /// The machine [adapts its messages](quorate::machine::Machine::for_peer) to older peers, but every node of a world
+    /// has all capabilities.
+    OlderPeers,
+    /// The machine has a request for [free space](quorate::machine::Machine::space_request) or for
+    /// [corruption](quorate::machine::Machine::damage_request), and [`requests`](super::Spec::requests) never offers it.
+    DiskFaults,
+    /// Messages arrive unchanged, without being encoded and decoded. This is for an event loop with its own encoding.
+    Encoding,
+    /// No crash separates the outputs of a step that wait for no record.
+    WholeSteps,
 }

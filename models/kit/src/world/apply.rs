@@ -6,12 +6,20 @@ use quorate::id::NodeId;
 use quorate::time::Time;
 
 use super::transition::{Cause, Sent, Transition};
-use super::{Action, ActionOf, OBSERVERS_NEVER_PANIC, Refused, Rules, Script, Spent, World, node_index};
+use super::{
+    Action, ActionOf, Breach, CrashPoint, OBSERVERS_NEVER_PANIC, Refused, Rules, Script, Spent, World,
+    node_index,
+};
 use crate::ghost_state::GhostState;
 use crate::network::Network;
 use crate::node::Frozen;
 use crate::panics::catch_property_panic;
 use crate::spec::{MessageOf, Spec, TimerOf};
+
+/// The property that a search without [`Limits::in_flight`](super::Limits::in_flight) stays below the next two limits.
+pub(crate) const NETWORK_IS_BOUNDED: &str = "the number of messages in flight is bounded";
+pub(super) const COPIES_MAX: usize = 8;
+pub(super) const HELD_SENDS_MAX: usize = 32;
 
 /// The result of an action.
 pub(crate) struct AppliedAction<S: Spec> {
@@ -83,7 +91,8 @@ impl<S: Spec> Rules<S> {
         if flying <= most || flying <= before.in_flight() {
             return 0;
         }
-        let others = before.in_flight().saturating_sub(usize::from(matches!(action, Action::Deliver(..))));
+        let others =
+            before.in_flight().saturating_sub(usize::from(matches!(action.step(), Action::Deliver(..))));
         if flying - others > most {
             self.step_cache.local().tally.step_facts.is_oversized = true;
         }
@@ -115,46 +124,27 @@ impl<S: Spec> Rules<S> {
         if next.violated_property.is_some() {
             return Err(Refused::Impossible);
         }
-        let mut passage = None;
-        let touched = match action {
-            Action::Deliver(envelope, script) => {
-                let flying = next.network.remove(envelope).ok_or(Refused::Impossible)?;
-                passage = Some(self.apply_event(next, envelope.to, &Cause::Message(&flying), script)?);
-                envelope.to
-            }
-            Action::Duplicate(envelope, script) => {
-                let flying = next.network.get(envelope).cloned().ok_or(Refused::Impossible)?;
-                next.spend(|spent| &mut spent.duplicates, self.limits.duplicates, "duplicates")?;
-                passage = Some(self.apply_event(next, envelope.to, &Cause::Message(&flying), script)?);
-                envelope.to
-            }
+        let (touched, passage) = match action {
             Action::Drop(envelope) => {
                 next.network.remove(envelope).ok_or(Refused::Impossible)?;
                 return Ok(None);
             }
-            Action::Fire(id, timer, script) => {
-                let set = |node: &Frozen<S>| node.ledger.timers().iter().any(|(set, _)| set == *timer);
-                check_possible(next.node(*id).is_some_and(set))?;
-                passage = Some(self.apply_event(next, *id, &Cause::Timer(*timer), script)?);
-                *id
+            Action::Tick(id, by) => {
+                next.spend(|spent| &mut spent.ticks, self.limits.ticks, "ticks")?;
+                self.tick(next, *id, *by)?;
+                (*id, None)
             }
-            Action::Request(id, request, script) => {
-                next.spend(|spent| &mut spent.requests, self.limits.requests, "requests")?;
-                passage = Some(self.apply_event(next, *id, &Cause::Request(request), script)?);
-                *id
-            }
-            Action::Flush(id) => {
-                passage = Some(self.apply_event(next, *id, &Cause::Flush, &Script::new())?);
-                *id
-            }
-            Action::Inbox(id, script) => {
-                passage = Some(self.apply_event(next, *id, &Cause::Inbox, script)?);
-                *id
-            }
-            Action::Crash(id, kept, script) => {
+            Action::Flush(id) => (*id, Some(self.apply_event(next, *id, &Cause::Flush, &Script::new())?)),
+            Action::Crash(id, point, script) => {
                 next.spend(|spent| &mut spent.crashes, self.limits.crashes, "crashes")?;
-                passage = Some(self.apply_event(next, *id, &Cause::Crash(*kept), script)?);
-                *id
+                let passage = match point {
+                    CrashPoint::Pending(cut) => self.apply_event(next, *id, &Cause::Crash(*cut), script)?,
+                    CrashPoint::InStep { step, outputs } => {
+                        check_possible(step.node() == Some(*id))?;
+                        self.apply_step(next, step, Some((*outputs, script)))?.1
+                    }
+                };
+                (*id, Some(passage))
             }
             Action::WrongStart(id, mistake, script) => {
                 check_possible(self.allows_wrong_start(next, *id, *mistake))?;
@@ -162,18 +152,59 @@ impl<S: Spec> Rules<S> {
                 // `survives_wrong_start`, checked above, restricts them.
                 let most = (!self.is_simulation).then(|| self.limits.wrong_starts_max());
                 next.spend(|spent| &mut spent.wrong_starts, most, "wrong_starts")?;
-                passage = Some(self.apply_event(next, *id, &Cause::WrongStart(*mistake), script)?);
-                *id
+                (*id, Some(self.apply_event(next, *id, &Cause::WrongStart(*mistake), script)?))
             }
-            Action::Tick(id, by) => {
-                next.spend(|spent| &mut spent.ticks, self.limits.ticks, "ticks")?;
-                self.tick(next, *id, *by)?;
-                *id
-            }
+            step => self.apply_step(next, step, None).map(|(id, passage)| (id, Some(passage)))?,
         };
         self.canonicalize_node(next, touched);
         self.remove_without_effect(next, touched);
         Ok(passage)
+    }
+
+    /// Applies an action that passes one input to a machine, and returns its node and its transition. If a crash
+    /// interrupts the step, `interruption` has the number of outputs that leave, and the script of the restart.
+    fn apply_step(
+        &self,
+        next: &mut World<S>,
+        step: &ActionOf<S>,
+        interruption: Option<(usize, &Script)>,
+    ) -> Result<(NodeId, Arc<Transition<S>>), Refused> {
+        let flying;
+        let (id, cause, script) = match step {
+            Action::Deliver(envelope, script) => {
+                flying = next.network.remove(envelope).ok_or(Refused::Impossible)?;
+                (envelope.to, Cause::Message(&flying), script)
+            }
+            Action::Duplicate(envelope, script) => {
+                flying = next.network.get(envelope).cloned().ok_or(Refused::Impossible)?;
+                next.spend(|spent| &mut spent.duplicates, self.limits.duplicates, "duplicates")?;
+                (envelope.to, Cause::Message(&flying), script)
+            }
+            Action::Fire(id, timer, script) => {
+                let set = |node: &Frozen<S>| node.ledger.timers().iter().any(|(set, _)| set == *timer);
+                check_possible(next.node(*id).is_some_and(set))?;
+                (*id, Cause::Timer(*timer), script)
+            }
+            Action::Request(id, request, script) => {
+                next.spend(|spent| &mut spent.requests, self.limits.requests, "requests")?;
+                (*id, Cause::Request(request), script)
+            }
+            Action::Inbox(id, pick, script) => (*id, Cause::Inbox(*pick), script),
+            Action::Flush(_)
+            | Action::Drop(_)
+            | Action::Crash(..)
+            | Action::WrongStart(..)
+            | Action::Tick(..) => {
+                return Err(Refused::Impossible);
+            }
+        };
+        let passage = match interruption {
+            Some((outputs, restart)) => {
+                self.apply_event(next, id, &Cause::Interrupted { step: &cause, script, outputs }, restart)
+            }
+            None => self.apply_event(next, id, &cause, script),
+        };
+        Ok((id, passage?))
     }
 
     /// Applies one event to one node, and updates the network and the history.
@@ -198,7 +229,22 @@ impl<S: Spec> Rules<S> {
         if let Some(breach) = &passage.breach {
             world.note_breach(breach);
         }
+        if self.has_endless_copies(world, &passage) {
+            world.note_breach(&Breach::of(NETWORK_IS_BOUNDED));
+        }
         Ok(passage)
+    }
+
+    /// Whether `transition` has added so many equal messages to `world` that its search would never end. That is the
+    /// case if a timer retransmits, and nothing limits the messages in flight. A walk ends by itself.
+    fn has_endless_copies(&self, world: &World<S>, transition: &Transition<S>) -> bool {
+        let is_search = world.counted.is_none() && !self.is_simulation;
+        let is_exposed = is_search && self.keeps_equal_messages && self.limits.in_flight.is_none();
+        let has_copies =
+            |sent: &Sent<S>| world.network.len() > COPIES_MAX && world.network.copies(sent) > COPIES_MAX;
+        is_exposed
+            && (transition.sends().iter().any(has_copies)
+                || transition.after().is_some_and(|node| node.held_sends() > HELD_SENDS_MAX))
     }
 
     /// Puts the messages of `transition` in flight. Returns whether any has merged with an equal message.
@@ -224,6 +270,7 @@ impl<S: Spec> Rules<S> {
         let World { nodes, ghost_state, .. } = world;
         let Some(place) = nodes.get_mut(node_index(id)) else { return };
         if let Some((mut node, history)) = self.spec.canonicalize(id, place, ghost_state) {
+            node.is_lossless = place.is_lossless;
             node.keeps_send_order = place.keeps_send_order;
             *place = Arc::new(Frozen::new(node));
             *ghost_state = Arc::new(GhostState::new(history));

@@ -1,5 +1,6 @@
 //! The reason why a step or a recovery violates one of the common properties.
 
+use std::fmt::Debug;
 use std::sync::Arc;
 
 use quorate::durable::{ApplyError, RecoverError};
@@ -7,6 +8,9 @@ use quorate::durable::{ApplyError, RecoverError};
 use super::{CHOICES_DECLARED, STEPS_NEVER_PANIC};
 use crate::node::{RECORDS_APPLY, RECOVERY_RESTORES_STATE};
 use crate::panics::last_suppressed;
+
+/// The property that each message can cross a real network. Reports list it only when it is violated.
+pub(crate) const MESSAGES_DECODE: &str = "each message can be encoded and decoded";
 
 /// A property violation, with an optional explanation. The explanation is only printed in traces, and is
 /// ignored when worlds are compared.
@@ -54,6 +58,10 @@ impl Breach {
 
     pub(crate) fn state_differs(difference: &str) -> Self {
         Self::because(RECOVERY_RESTORES_STATE, format!("`check_durable_state` fails: {difference}"))
+    }
+
+    pub(crate) fn undecodable(message: &dyn Debug, error: &str) -> Self {
+        Self::because(MESSAGES_DECODE, format!("{message:?} does not: {error}"))
     }
 
     pub(crate) fn record_refused(error: &ApplyError) -> Self {

@@ -19,7 +19,7 @@ pub(crate) const CHOICES_ARE_FEW: &str = "the choices of a step have at most 65,
 pub(super) const SEARCH_SCRIPTS_MAX: u32 = 1 << 16;
 /// The maximum number of scripts per step that a random walk enumerates. A walk picks among only 512 actions
 /// of each kind, so one step with many scripts would otherwise crowd out the other steps.
-pub(super) const WALK_SCRIPTS_MAX: u32 = 64;
+pub(crate) const WALK_SCRIPTS_MAX: u32 = 64;
 /// A sentinel script meaning "too many scripts to enumerate". `choose` never returns `u32::MAX`, so it cannot
 /// be a real script. Applying an action with it violates [`CHOICES_ARE_FEW`].
 pub(crate) const TOO_WIDE: [u32; 1] = [u32::MAX];
@@ -69,7 +69,7 @@ impl<S: Spec> Rules<S> {
     ) -> Vec<u32> {
         let mut node = node.clone();
         let mut ranges = Vec::new();
-        let _ = catch_panic(|| node.step(&self.spec, input.clone(), script, &mut ranges));
+        let _ = catch_panic(|| node.step(self, input.clone(), script, &mut ranges));
         ranges
     }
 }

@@ -7,9 +7,10 @@ use quorate::id::NodeId;
 use quorate::machine::{Input, InputOf, Machine as _};
 
 use super::choices::{SEARCH_SCRIPTS_MAX, WALK_SCRIPTS_MAX};
-use super::{Action, ActionOf, Rules, Script, World};
+use super::{Action, ActionOf, CrashPoint, Rules, Script, World};
+use crate::hash::fingerprint;
 use crate::network::{Envelope, InFlight};
-use crate::node::{Frozen, Node, PendingInput, PendingInputOf};
+use crate::node::{CrashCut, Frozen, Node};
 use crate::panics::catch_panic;
 use crate::spec::{MessageOf, Spec};
 
@@ -26,11 +27,12 @@ impl<S: Spec> Rules<S> {
     /// yields one action, which violates a property.
     pub fn actions(&self, world: &World<S>, actions: &mut Vec<ActionOf<S>>, withheld: &mut Withheld) {
         self.add_actions(world, actions, withheld, true, SEARCH_SCRIPTS_MAX);
+        self.add_interruptions(world, actions, SEARCH_SCRIPTS_MAX);
     }
 
     /// The actions that a random walk can pick from. A step with too many choices to enumerate appears once,
     /// with the script [`TOO_WIDE`](super::TOO_WIDE). If the walk picks it, the walk must fill in random
-    /// choices.
+    /// choices. Crashes that interrupt a step are left out, because finding them means running every step.
     pub(crate) fn actions_of_walk(
         &self,
         world: &World<S>,
@@ -40,7 +42,7 @@ impl<S: Spec> Rules<S> {
         self.add_actions(world, actions, withheld, true, WALK_SCRIPTS_MAX);
     }
 
-    /// Like [`actions`](Self::actions), with or without message losses.
+    /// Like [`actions`](Self::actions), with or without message losses, and without the crashes that interrupt a step.
     pub(super) fn add_actions(
         &self,
         world: &World<S>,
@@ -53,7 +55,7 @@ impl<S: Spec> Rules<S> {
             return;
         }
         if losses && self.spec.loses_messages() {
-            actions.extend(world.network.iter().map(|envelope| Action::Drop(envelope.clone())));
+            actions.extend(world.network.arrivals().map(|flying| Action::Drop(flying.envelope().clone())));
         }
         self.add_message_actions(world, actions, withheld, scripts_max);
         for (id, node) in world.ids().zip(world.nodes()) {
@@ -74,10 +76,12 @@ impl<S: Spec> Rules<S> {
             if node.ledger.has_pending() {
                 actions.push(Action::Flush(id));
             }
-            if let Some(owed) = node.inbox.front() {
-                let input = || into_input::<S>(id, owed.clone());
-                self.for_each_script(node, scripts_max, input, |script| {
-                    actions.push(Action::Inbox(id, script));
+            if !node.inbox.is_empty() {
+                node.for_each_pick(&mut |pick| {
+                    let input = || node.picked_input(id, pick).expect("the node has offered this pick");
+                    self.for_each_script(node, scripts_max, input, |script| {
+                        actions.push(Action::Inbox(id, pick, script));
+                    });
                 });
             }
             self.add_request_actions(world, id, node, actions, withheld, scripts_max);
@@ -95,7 +99,7 @@ impl<S: Spec> Rules<S> {
         scripts_max: u32,
     ) {
         let again = self.limits.duplicates.is_none_or(|most| world.spent.duplicates < most);
-        for flying in world.network.messages() {
+        for flying in world.network.arrivals() {
             let envelope = flying.envelope();
             let Some(node) = world.node(envelope.to) else { continue };
             let admitting =
@@ -159,28 +163,40 @@ impl<S: Spec> Rules<S> {
         scripts_max: u32,
     ) {
         let more = self.limits.crashes.is_none_or(|most| world.spent.crashes < most);
-        for kept in node.crash_points() {
+        node.for_each_crash_point(&mut |cut| {
             if !more {
-                count_withheld(withheld, "crashes");
-            } else if self.spec.makes_choices() {
-                for script in self.restart_scripts(id, node, kept, scripts_max).iter() {
-                    actions.push(Action::Crash(id, kept, script.clone()));
-                }
-            } else {
-                actions.push(Action::Crash(id, kept, Script::new()));
+                return count_withheld(withheld, "crashes");
             }
+            self.for_each_restart(id, node, cut, scripts_max, &mut |script| {
+                actions.push(Action::Crash(id, CrashPoint::Pending(cut), script));
+            });
+        });
+    }
+
+    /// Calls `each` with every script of the `Start` step after a crash, which is part of the crash action.
+    pub(super) fn for_each_restart(
+        &self,
+        id: NodeId,
+        node: &Frozen<S>,
+        cut: CrashCut,
+        scripts_max: u32,
+        each: &mut dyn FnMut(Script),
+    ) {
+        if self.spec.makes_choices() {
+            self.restart_scripts(id, node, cut, scripts_max).iter().cloned().for_each(each);
+        } else {
+            each(Script::new());
         }
     }
 
-    /// The scripts of the `Start` step after a crash, which is part of the crash action.
     fn restart_scripts(
         &self,
         id: NodeId,
         node: &Frozen<S>,
-        kept: usize,
+        cut: CrashCut,
         scripts_max: u32,
     ) -> Arc<Vec<Script>> {
-        let recover = || self.node_after_crash(id, node, kept).unwrap_or_else(|| Node::clone(node));
+        let recover = || self.node_after_crash(id, node, cut).unwrap_or_else(|| Node::clone(node));
         let enumerate = |recovered: &Node<S>| {
             let mut scripts = Vec::new();
             self.for_each_script(recovered, scripts_max, || Input::Start, |script| scripts.push(script));
@@ -192,12 +208,16 @@ impl<S: Spec> Rules<S> {
             return enumerate(&recover());
         }
         let cache = &mut *self.step_cache.local();
-        cache.restart_scripts.get_or_insert_with((node.fingerprint(), kept as u64), RESTARTS_CACHED, || {
-            // Most steps leave the disk alone, so the node recovers to a state that we have seen before.
-            let recovered = Frozen::new(recover());
-            let key = recovered.fingerprint();
-            cache.start_scripts.get_or_insert_with(key, RESTARTS_CACHED, || enumerate(&recovered))
-        })
+        cache.restart_scripts.get_or_insert_with(
+            (node.fingerprint(), fingerprint(&cut)),
+            RESTARTS_CACHED,
+            || {
+                // Most steps leave the disk alone, so the node recovers to a state that we have seen before.
+                let recovered = Frozen::new(recover());
+                let key = recovered.fingerprint();
+                cache.start_scripts.get_or_insert_with(key, RESTARTS_CACHED, || enumerate(&recovered))
+            },
+        )
     }
 
     /// Adds an action for each operator mistake with which node `id` can be restarted. Adds none, and counts
@@ -216,6 +236,7 @@ impl<S: Spec> Rules<S> {
             return;
         }
         for mistake in self.possible_mistakes(world, id) {
+            self.step_cache.local().tally.step_facts.offers_wrong_start = true;
             if world.spent.wrong_starts >= most {
                 count_withheld(withheld, "wrong_starts");
                 continue;
@@ -275,7 +296,7 @@ impl<S: Spec> Rules<S> {
                 }
             }
             if is_spent(world.spent.crashes, self.limits.crashes) {
-                visit(&Action::Crash(id, 0, Script::new()), "crashes");
+                visit(&Action::Crash(id, CrashPoint::after(0), Script::new()), "crashes");
             }
             if is_spent(world.spent.wrong_starts, self.limits.wrong_starts) {
                 for mistake in self.possible_mistakes(world, id) {
@@ -302,7 +323,7 @@ impl<S: Spec> Rules<S> {
             Action::Deliver(envelope, _) | Action::Duplicate(envelope, _) => {
                 world.network.get(envelope).and_then(|flying| self.node_after_admission(node, flying))
             }
-            Action::Crash(_, kept, _) => self.node_after_crash(id, node, *kept),
+            Action::Crash(_, point, _) => self.node_after_crash(id, node, point.cut()),
             Action::WrongStart(_, mistake, _) => self.node_after_wrong_start(id, node, *mistake),
             _ => None,
         };
@@ -314,8 +335,8 @@ impl<S: Spec> Rules<S> {
             }
             Action::Fire(_, timer, _) => Input::Timer(*timer),
             Action::Request(_, request, _) => Input::Request(request.clone()),
-            Action::Inbox(..) => match node.inbox.front() {
-                Some(owed) => into_input::<S>(id, owed.clone()),
+            Action::Inbox(_, pick, _) => match node.picked_input(id, *pick) {
+                Some(input) => input,
                 None => return,
             },
             Action::Crash(..) | Action::WrongStart(..) => Input::Start,
@@ -329,13 +350,4 @@ impl<S: Spec> Rules<S> {
 
 pub(crate) fn count_withheld(withheld: &mut Withheld, bound: &'static str) {
     *withheld.entry(bound).or_default() += 1;
-}
-
-/// Converts an entry of the node's inbox into an `Input` for its machine.
-pub(super) fn into_input<S: Spec>(node: NodeId, owed: PendingInputOf<S>) -> InputOf<S::Machine> {
-    match owed {
-        PendingInput::Loopback(message) => Input::Message { from: node, message },
-        PendingInput::Loaded { log, from, entries } => Input::Loaded { log, from, entries },
-        PendingInput::Request(request) => Input::Request(request),
-    }
 }

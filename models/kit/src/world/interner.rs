@@ -22,8 +22,9 @@ pub(crate) const HISTORIES_HASH: &str = "unequal histories have different hashes
 pub(super) const CACHE_CAPACITY: usize = 1 << 15;
 
 /// The values that one worker thread has seen recently.
-#[derive(Default)]
 pub(super) struct Interner {
+    /// The number of entries in each generation of each table.
+    pub(super) capacity: usize,
     nodes: Table,
     messages: Table,
     histories: Table,
@@ -31,23 +32,35 @@ pub(super) struct Interner {
     pub(super) has_confused_causes: bool,
 }
 
+impl Default for Interner {
+    fn default() -> Self {
+        Self {
+            capacity: CACHE_CAPACITY,
+            nodes: Table::default(),
+            messages: Table::default(),
+            histories: Table::default(),
+            has_confused_causes: false,
+        }
+    }
+}
+
 impl Interner {
     pub(super) fn node<S: Spec>(&mut self, node: Arc<Frozen<S>>) -> Arc<Frozen<S>> {
-        self.nodes.share(node.fingerprint(), node)
+        self.nodes.share(node.fingerprint(), node, self.capacity)
     }
 
     pub(super) fn message<S: Spec>(
         &mut self,
         flying: Arc<InFlight<MessageOf<S>>>,
     ) -> Arc<InFlight<MessageOf<S>>> {
-        self.messages.share(flying.fingerprint_with_origin(), flying)
+        self.messages.share(flying.fingerprint_with_origin(), flying, self.capacity)
     }
 
     pub(super) fn history<S: Spec>(
         &mut self,
         history: Arc<GhostState<S::History>>,
     ) -> Arc<GhostState<S::History>> {
-        self.histories.share(history.fingerprint(), history)
+        self.histories.share(history.fingerprint(), history, self.capacity)
     }
 
     /// If these workers have seen unequal values with the same fingerprint, returns the name of the property
@@ -81,8 +94,13 @@ struct Table {
 impl Table {
     /// Returns the interned copy of `value`, interning it if it is new. If a different value already has this
     /// fingerprint, records the collision and returns `value` itself.
-    fn share<T: Any + Eq + Send + Sync>(&mut self, fingerprint: u64, value: Arc<T>) -> Arc<T> {
-        let known = self.values.get_or_insert_with(fingerprint, CACHE_CAPACITY, || value.clone());
+    fn share<T: Any + Eq + Send + Sync>(
+        &mut self,
+        fingerprint: u64,
+        value: Arc<T>,
+        capacity: usize,
+    ) -> Arc<T> {
+        let known = self.values.get_or_insert_with(fingerprint, capacity, || value.clone());
         let known: Arc<T> = typed(known);
         if Arc::ptr_eq(&known, &value) || known == value {
             return known;
@@ -117,7 +135,7 @@ mod tests {
     fn unequal_values_of_two_workers_collide() {
         let table_with = |value: u8| {
             let mut table = Table::default();
-            table.share(7, Arc::new(value));
+            table.share(7, Arc::new(value), CACHE_CAPACITY);
             table
         };
         assert!(!has_collision(&[&table_with(1), &Table::default(), &table_with(1)], is_equal::<u8>));

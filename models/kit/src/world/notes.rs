@@ -1,18 +1,22 @@
 //! Collects what the scope summary (see `scope_summary.rs`) must mention about the rules of a world: merged
-//! messages, and starts that were cut short.
+//! messages, starts that were cut short, and a step that is not deterministic.
 
+use std::fmt::Debug;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
+
+use quorate::id::NodeId;
 
 use super::Rules;
 use crate::spec::Spec;
 
-const MERGED: &str = "equal messages in flight were merged into one; `Spec::keeps_equal_messages` keeps both";
+const MERGED: &str = "equal messages in flight were merged into one, as `Spec::merges_equal_messages` allows";
 const MERGED_IN_LEDGER: &str = "equal messages that waited for one fsync were merged into one, as in a real node; number them to keep both";
 
 #[derive(Default)]
 pub(crate) struct Notes {
     has_merged: AtomicBool,
+    has_impure_step: AtomicBool,
     lines: Mutex<Vec<String>>,
 }
 
@@ -21,6 +25,13 @@ impl Notes {
         // Merges are frequent. Reading first keeps the workers from contending for the cache line.
         if !self.has_merged.load(Ordering::Relaxed) {
             self.has_merged.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Names the first step that has different results. There may be thousands more.
+    pub(super) fn note_impure_step(&self, id: NodeId, input: &dyn Debug, machine: &dyn Debug) {
+        if !self.has_impure_step.swap(true, Ordering::Relaxed) {
+            self.add(format!("{id} gives different results for {input:?} in the state {machine:?}"));
         }
     }
 

@@ -24,7 +24,7 @@ use super::transition::Cause;
 use super::{Breach, CHOICES_ARE_FEW, Refused, Rules, Script, Spent, TOO_WIDE, Withheld, World};
 use crate::ghost_state::GhostState;
 use crate::network::Network;
-use crate::node::{Frozen, Node};
+use crate::node::{Frozen, InboxPick, Node};
 use crate::spec::{InitialState, Spec, Waiver};
 
 /// The maximum number of actions in a prologue, the scripted actions that run before the search begins
@@ -155,6 +155,7 @@ impl<S: Spec> Rules<S> {
         let started = self.apply_event(world, id, &Cause::Start, script);
         if let Err(Refused::Bound(bound)) = started {
             self.notes.add(format!("NOT JUDGED: a first start of {id}, which exceeds the bound \"{bound}\""));
+            self.step_cache.local().tally.step_facts.has_bounded_start = true;
         }
         started.map(drop)
     }
@@ -248,7 +249,7 @@ impl<S: Spec> Rules<S> {
         let mut disks = origin.disks.into_iter();
         let mut world = World {
             nodes: SmallVec::new(),
-            network: Network::default(),
+            network: Network::empty(self.spec.has_ordered_channels() && !self.is_simulation),
             spent: Spent::default(),
             counted: (counting == Counting::All).then(Box::default),
             ghost_state: Arc::new(GhostState::new(origin.history)),
@@ -290,7 +291,7 @@ impl<S: Spec> Rules<S> {
             for id in world.ids() {
                 while self.apply_event(&mut world, id, &Cause::Flush, &script).is_ok() {}
                 while loopbacks < SETTLING_LOOPBACKS
-                    && self.apply_event(&mut world, id, &Cause::Inbox, &script).is_ok()
+                    && self.apply_event(&mut world, id, &Cause::Inbox(InboxPick::NEXT), &script).is_ok()
                 {
                     loopbacks += 1;
                 }
@@ -311,7 +312,7 @@ impl<S: Spec> Rules<S> {
         let mut taken = 0;
         let obstacle = loop {
             let mut offered = Vec::new();
-            self.actions(&world, &mut offered, &mut Withheld::default());
+            self.add_actions(&world, &mut offered, &mut Withheld::default(), true, SEARCH_SCRIPTS_MAX);
             let Some(action) = self.spec.prologue(&world, &offered) else {
                 return world;
             };
@@ -326,6 +327,7 @@ impl<S: Spec> Rules<S> {
             taken += 1;
         };
         self.notes.add(format!("NOT JUDGED: the end of the prologue, because {obstacle}"));
+        self.step_cache.local().tally.step_facts.has_cut_prologue = true;
         world
     }
 }

@@ -6,7 +6,7 @@
 //! of the other's messages in flight and has spent no more of any fault budget. Whatever happens in the
 //! covered world can then also happen in the covering one, which still covers it afterwards. The reasons:
 //! - A message that is delivered in one world is in flight in both. What a node sends is added to both
-//!   networks. A network is a set, so a message that is in flight already changes nothing.
+//!   networks. Equal messages either merge in both, or count as separate messages in both.
 //! - A message that is lost in the covered world need not be delivered in the covering one.
 //! - Messages without effect are removed from both.
 //!
@@ -18,7 +18,7 @@
 //!   covered one. In that case we drop just enough messages to make the action fit, in every combination, and
 //!   apply the action immediately. The action fits in the covered world, so one of these combinations is a
 //!   subset of the messages that the covered world has lost. We never drop the message being delivered, or
-//!   one that the action sends again, because that would free no capacity. On a network without losses, the
+//!   one that merges with a message of the action, because that would free no capacity. On a network without losses, the
 //!   dropped messages stand for late ones, which arrive only after the end of the trace.
 //! - **No action that only spends a budget.** Such an action leaves nodes, history and requests unchanged and
 //!   sends nothing new, so it leads to a covered world. Examples are a message that its receiver ignores, and
@@ -102,7 +102,11 @@ impl<S: Spec> Rules<S> {
         let mut actions = Vec::new();
         self.add_actions(world, &mut actions, withheld, !covers, SEARCH_SCRIPTS_MAX);
         // See "Unbounded networks" in the module header: `Duplicate` covers `Deliver`.
-        if covers && self.limits.duplicates.is_none() && self.limits.in_flight.is_none() {
+        if covers
+            && !self.keeps_equal_messages
+            && self.limits.duplicates.is_none()
+            && self.limits.in_flight.is_none()
+        {
             actions.retain(|action| !matches!(action, Action::Deliver(..)));
         }
         if !self.explores_crashes {
@@ -111,6 +115,9 @@ impl<S: Spec> Rules<S> {
         let flushes_atomically = self.flushes_atomically();
         if let Some(silent) = world.silent_node {
             actions.retain(|action| action.node() == Some(silent));
+        }
+        if self.explores_crashes {
+            self.add_interruptions(world, &mut actions, SEARCH_SCRIPTS_MAX);
         }
         for action in actions {
             if let (Action::Flush(id), Some(_)) = (&action, world.silent_node) {
@@ -143,7 +150,8 @@ impl<S: Spec> Rules<S> {
                 over => {
                     count_withheld(withheld, "in_flight");
                     if covers {
-                        let losable = droppable_messages::<S>(world, &action, &acted.world, acted.sends());
+                        let merged = if self.keeps_equal_messages { &[] } else { acted.sends() };
+                        let losable = droppable_messages::<S>(world, &action, &acted.world, merged);
                         for_each_combination(&losable, over, &mut SmallVec::new(), &mut |lost| {
                             let mut next = acted.world.clone();
                             for flying in lost {
@@ -219,26 +227,26 @@ impl<S: Spec> World<S> {
             && other.violated_property.is_none()
             && self.ghost_state == other.ghost_state
             && self.silent_node == other.silent_node
-            && other.network.messages().iter().all(|flying| self.network.contains_message(flying))
+            && other.network.messages().iter().all(|it| other.network.copies(it) <= self.network.copies(it))
     }
 }
 
 /// The messages that could be dropped before `action` to bring `after` back within the `in_flight` limit.
-/// Excludes the message that `action` delivers, and those that it sends again.
+/// Excludes the copy that `action` delivers, and the messages that are among the `merged` ones of the action.
 fn droppable_messages<S: Spec>(
     world: &World<S>,
     action: &ActionOf<S>,
     after: &World<S>,
-    sends: &[Sent<S>],
+    merged: &[Sent<S>],
 ) -> SmallVec<[Sent<S>; 4]> {
-    let arrives = match action {
+    let mut arrives = match action.step() {
         Action::Deliver(envelope, _) | Action::Duplicate(envelope, _) => Some(envelope),
         _ => None,
     };
     let makes_room = |flying: &&Sent<S>| {
-        Some(flying.envelope()) != arrives
-            && !sends.contains(*flying)
-            && after.network.contains_message(flying)
+        arrives.take_if(|envelope| *envelope == flying.envelope()).is_none()
+            && !merged.contains(*flying)
+            && after.network.copies(flying) > 0
     };
     world.network.messages().iter().filter(makes_room).cloned().collect()
 }

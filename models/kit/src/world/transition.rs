@@ -11,26 +11,31 @@ use std::sync::Arc;
 
 use quorate::id::NodeId;
 use quorate::ledger::{Output, OutputOf, PendingEffect};
-use quorate::machine::{Input, InputOf, Machine as _, RecordOf};
-use quorate::time::{Delay, Time};
+use quorate::machine::RecordOf;
+use quorate::time::Delay;
 use smallvec::SmallVec;
 
-use super::enabled::into_input;
 use super::interner::{CACHE_CAPACITY, Interner};
-use super::{
-    Breach, CHOICES_ARE_FEW, Mistake, OBSERVERS_NEVER_PANIC, Refused, Rules, Script, TOO_WIDE, node_index,
-};
+use super::runner::notify_application;
+use super::{Breach, Mistake, OBSERVERS_NEVER_PANIC, Refused, Rules, Script};
 use crate::cache::{Cache, Shared, typed};
-use crate::coverage::{CounterIds, CoverageCounter, StepFacts};
+use crate::coverage::{CounterIds, CoverageCounter};
 use crate::ghost_state::GhostState;
 use crate::hash::{fingerprint, mix};
 use crate::network::{Envelope, InFlight};
-use crate::node::{Frozen, ImageOf, Node, PendingInput, TimersSet};
+use crate::node::{CrashCut, Frozen, ImageOf, InboxPick, Node, PendingInput, TimersSet};
 use crate::panics::{catch_panic, catch_property_panic};
 use crate::spec::{Event, MessageOf, Observation, RequestOf, Spec, TimerOf};
 
-type Outputs<S> = SmallVec<[OutputOf<<S as Spec>::Machine>; 2]>;
-type Records<S> = SmallVec<[RecordOf<<S as Spec>::Machine>; 1]>;
+/// How often the steps that `Rules::thorough_steps` counts are run again. One with two equally likely results then goes
+/// unnoticed with a probability of 1 in 256.
+const THOROUGH_REPETITIONS: usize = 8;
+/// The capacity of the caches in a world with one node. Its node and its history are the whole state, so few
+/// transitions occur twice, and large caches would only keep old states in memory.
+const SINGLE_NODE_CAPACITY: usize = 256;
+
+pub(super) type Outputs<S> = SmallVec<[OutputOf<<S as Spec>::Machine>; 2]>;
+pub(super) type Records<S> = SmallVec<[RecordOf<<S as Spec>::Machine>; 1]>;
 pub(crate) type Sent<S> = Arc<InFlight<MessageOf<S>>>;
 type Sends<S> = SmallVec<[Sent<S>; 2]>;
 
@@ -58,8 +63,14 @@ pub(super) enum Cause<'a, S: Spec> {
     Timer(TimerOf<S>),
     Request(&'a RequestOf<S>),
     Flush,
-    Inbox,
-    Crash(usize),
+    Inbox(InboxPick),
+    Crash(CrashCut),
+    /// A crash after this number of outputs of `step`, which follows `script`, have left the node.
+    Interrupted {
+        step: &'a Cause<'a, S>,
+        script: &'a Script,
+        outputs: usize,
+    },
     WrongStart(Mistake),
     Start,
 }
@@ -71,9 +82,11 @@ impl<S: Spec> Hash for Cause<'_, S> {
             Self::Message(flying) => flying.fingerprint_with_origin().hash(state),
             Self::Timer(timer) => timer.hash(state),
             Self::Request(request) => request.hash(state),
-            Self::Crash(kept) => kept.hash(state),
+            Self::Inbox(pick) => pick.hash(state),
+            Self::Crash(cut) => cut.hash(state),
+            Self::Interrupted { step, script, outputs } => (step, script, outputs).hash(state),
             Self::WrongStart(mistake) => mistake.hash(state),
-            Self::Flush | Self::Inbox | Self::Start => {}
+            Self::Flush | Self::Start => {}
         }
     }
 }
@@ -89,11 +102,11 @@ impl<S: Spec> Cause<'_, S> {
         }
     }
 
-    const fn timer(&self) -> Option<TimerOf<S>> {
+    pub(super) const fn timer(&self) -> Option<TimerOf<S>> {
         if let Self::Timer(timer) = self { Some(*timer) } else { None }
     }
 
-    const fn request(&self) -> Option<&RequestOf<S>> {
+    pub(super) const fn request(&self) -> Option<&RequestOf<S>> {
         if let Self::Request(request) = self { Some(*request) } else { None }
     }
 
@@ -108,10 +121,16 @@ impl<S: Spec> Cause<'_, S> {
             Self::Timer(timer) => Event::Expired(*timer),
             Self::Request(request) => Event::Requested(*request),
             Self::Flush => Event::Flushed,
-            Self::Inbox => match before.inbox.front() {
+            Self::Inbox(pick) => match before.inbox.get(pick.position) {
                 Some(PendingInput::Loopback(message)) => Event::Received { from: id, message },
                 Some(PendingInput::Request(request)) => Event::Requested(request),
                 _ => Event::Loaded,
+            },
+            Self::Interrupted { step, .. } => match at {
+                0 => step.event(id, before, at, refused),
+                1 => Event::Crashed,
+                2 => Event::Recovered,
+                _ => Event::Started,
             },
             Self::Crash(_) | Self::WrongStart(_) if at == 0 => Event::Crashed,
             Self::WrongStart(mistake) if at == 1 => Event::WrongStart { mistake: *mistake, refused },
@@ -132,39 +151,40 @@ pub(crate) struct Transition<S: Spec> {
 }
 
 /// The part of a transition that does not depend on the history.
-struct CachedStep<S: Spec> {
-    phases: SmallVec<[Phase<S>; 1]>,
-    sends: Sends<S>,
+pub(super) struct CachedStep<S: Spec> {
+    pub(super) phases: SmallVec<[Phase<S>; 1]>,
+    pub(super) sends: Sends<S>,
     /// The coverage counters to increment each time this step is taken.
-    counter_ids: CounterIds,
+    pub(super) counter_ids: CounterIds,
     /// Whether recovery refused a wrong start.
-    refused: bool,
+    pub(super) refused: bool,
     /// Whether `admit_message` rejected the message. The machine is then not stepped, and `Spec::observe` is
     /// not called.
-    is_dropped: bool,
+    pub(super) is_dropped: bool,
     /// See `StepOutcome::has_merged`.
-    has_merged: bool,
+    pub(super) has_merged: bool,
     /// A violation that cut the action short after its last phase, such as a panic or a failed recovery.
-    breach: Option<Breach>,
+    pub(super) breach: Option<Breach>,
     /// The timer that caused this step, if any. On a cache hit we compare it with the actual cause, to detect
     /// hash collisions.
-    timer: Option<TimerOf<S>>,
+    pub(super) timer: Option<TimerOf<S>>,
     /// The request that caused this step, kept like `timer` to detect hash collisions. `None` in simulations,
     /// which use no cache.
-    request: Option<RequestOf<S>>,
+    pub(super) request: Option<RequestOf<S>>,
 }
 
 /// One observable event within an action. Most actions have one phase. A crash has three (`Crashed`,
-/// `Recovered`, `Started`), and a wrong start has `WrongStart` as a fourth, after `Crashed`.
-struct Phase<S: Spec> {
-    after: Arc<Frozen<S>>,
-    outputs: Outputs<S>,
-    durable: Records<S>,
+/// `Recovered`, `Started`), and a wrong start has `WrongStart` as a fourth, after `Crashed`. A crash that interrupts a
+/// step begins with the phase of that step.
+pub(super) struct Phase<S: Spec> {
+    pub(super) after: Arc<Frozen<S>>,
+    pub(super) outputs: Outputs<S>,
+    pub(super) durable: Records<S>,
     /// The timers that were set, with the range of each delay.
-    timers_set: TimersSet<TimerOf<S>>,
+    pub(super) timers_set: TimersSet<TimerOf<S>>,
     /// A violation that the checker itself found in this phase. It takes precedence over the observer's
     /// result.
-    breach: Option<Breach>,
+    pub(super) breach: Option<Breach>,
 }
 
 impl<S: Spec> Transition<S> {
@@ -221,8 +241,8 @@ impl<S: Spec> Rules<S> {
         } else {
             let (node, cause_print) = (before.fingerprint(), cause.fingerprint(script));
             let key = (node, cause_print, past.fingerprint());
-            let cached = transitions.get_or_insert_with(key, CACHE_CAPACITY, || {
-                let course = steps.get_or_insert_with((node, cause_print), CACHE_CAPACITY, || {
+            let cached = transitions.get_or_insert_with(key, self.cache_capacity(), || {
+                let course = steps.get_or_insert_with((node, cause_print), self.cache_capacity(), || {
                     Ok(self.compute_step(id, before, cause, script, Some(interner), tally)?)
                 })?;
                 let mut passage = self.observe_step(id, before, past, cause, typed(course), tally);
@@ -244,7 +264,26 @@ impl<S: Spec> Rules<S> {
         passed
     }
 
-    /// Computes the part of a transition that does not depend on the history.
+    /// The part of a transition that does not depend on the history. Unlike `transition`, this does not count as
+    /// taking the step.
+    pub(super) fn cached_step(
+        &self,
+        id: NodeId,
+        before: &Arc<Frozen<S>>,
+        cause: &Cause<'_, S>,
+        script: &Script,
+    ) -> Outcome<CachedStep<S>> {
+        let StepCache { steps, interner, tally, .. } = &mut *self.step_cache.local();
+        let key = (before.fingerprint(), cause.fingerprint(script));
+        let compute = || Ok(self.compute_step(id, before, cause, script, Some(interner), tally)? as Shared);
+        steps.get_or_insert_with(key, self.cache_capacity(), compute).map(typed)
+    }
+
+    /// The number of entries in each of the two generations of a worker's caches of steps and transitions.
+    pub(super) fn cache_capacity(&self) -> usize {
+        if self.spec.nodes() == 1 { SINGLE_NODE_CAPACITY } else { CACHE_CAPACITY }
+    }
+
     fn compute_step(
         &self,
         id: NodeId,
@@ -255,33 +294,30 @@ impl<S: Spec> Rules<S> {
         tally: &mut CoverageCounter,
     ) -> Outcome<CachedStep<S>> {
         if let Some(interner) = &mut interner {
+            // The interner also detects a wrong `Hash`, and a small one would miss more. So it shrinks only for a spec
+            // that trusts its machines.
+            interner.capacity = if self.repeats_steps { CACHE_CAPACITY } else { self.cache_capacity() };
             // Intern the input node too, so that it is checked for hash collisions. We may not have seen it
             // yet, because it can come from another worker, a tick or a reduction.
             interner.node(Arc::clone(before));
         }
-        let step = CachedStep {
-            phases: SmallVec::new(),
-            sends: SmallVec::new(),
-            counter_ids: CounterIds::new(),
-            refused: false,
-            is_dropped: false,
-            has_merged: false,
-            breach: None,
-            timer: cause.timer(),
-            request: cause.request().filter(|_| !self.is_simulation).cloned(),
+        tally.computed_steps += 1;
+        let repetitions = match self.repeats_steps {
+            true if tally.computed_steps <= self.thorough_steps => THOROUGH_REPETITIONS,
+            repeats => usize::from(repeats),
         };
-        let facts = StepFacts::default();
-        let mut passing = StepRunner { rules: self, id, node: Arc::clone(before), step, facts, interner };
-        passing.run(cause, script)?;
+        let (mut course, facts) = self.run_phases(id, before, (cause, script), repetitions, interner)?;
         if !self.is_simulation {
-            tally.step_facts.add(passing.facts_since(before, cause));
+            tally.step_facts.add(facts);
         }
-        let mut course = passing.step;
+        // An interrupted step also happens without the crash, and counts there. So count only the crash.
+        let first = usize::from(matches!(cause, Cause::Interrupted { .. }));
         if let Some(last) = course.phases.last().filter(|_| !course.is_dropped) {
-            let (event, outputs) =
-                (cause.event(id, before, 0, false), course.phases.iter().flat_map(|stage| &stage.outputs));
+            let from = course.phases[..first].last().map_or(before, |phase| &phase.after);
+            let event = cause.event(id, before, first, false);
+            let outputs = course.phases[first..].iter().flat_map(|stage| &stage.outputs);
             course.counter_ids =
-                tally.counter_ids(&self.spec, &event, (&before.machine, &last.after.machine), outputs);
+                tally.counter_ids(&self.spec, &event, (&from.machine, &last.after.machine), outputs);
         }
         if course.refused {
             tally.add_refused_start(&self.spec.vocabulary(), &mut course.counter_ids);
@@ -320,7 +356,10 @@ impl<S: Spec> Rules<S> {
             };
             self.record_premises(&seen, &history, tally);
             let verdict = catch_property_panic(|| self.spec.observe(&seen, &mut history));
-            if let Err(property) = verdict.unwrap_or(Err(OBSERVERS_NEVER_PANIC)) {
+            // An observer may rightly demand that a step has all its outputs. It judges the complete step in another
+            // action, so here it only updates the history.
+            let is_interrupted = at == 0 && matches!(cause, Cause::Interrupted { .. });
+            if let (Err(property), false) = (verdict.unwrap_or(Err(OBSERVERS_NEVER_PANIC)), is_interrupted) {
                 breach.get_or_insert(Breach::of(property));
             }
             node = &stage.after;
@@ -343,9 +382,9 @@ impl<S: Spec> Rules<S> {
     }
 
     /// The node after a crash and recovery. `None` if recovery from its disk fails.
-    pub(super) fn node_after_crash(&self, id: NodeId, node: &Node<S>, kept: usize) -> Option<Node<S>> {
+    pub(super) fn node_after_crash(&self, id: NodeId, node: &Node<S>, cut: CrashCut) -> Option<Node<S>> {
         let (mut left, mut durable) = (node.clone(), Records::<S>::new());
-        for held in node.ledger.kept_by_crash(kept) {
+        for held in node.kept_by_crash(cut) {
             match held {
                 PendingEffect::Record(record) => durable.push(record),
                 PendingEffect::Output(Output::Notify(notice)) => {
@@ -393,251 +432,4 @@ pub(super) struct Crashed<'n, S: Spec> {
     pub(super) node: Cow<'n, Node<S>>,
     /// Whether the disk is empty apart from that record, so that the node starts as a new one.
     is_first_start: bool,
-}
-
-/// Runs one node through the phases of one action.
-struct StepRunner<'a, S: Spec> {
-    rules: &'a Rules<S>,
-    id: NodeId,
-    node: Arc<Frozen<S>>,
-    step: CachedStep<S>,
-    facts: StepFacts,
-    /// The worker's cache of nodes and messages; `None` in simulations.
-    interner: Option<&'a mut Interner>,
-}
-
-impl<S: Spec> StepRunner<'_, S> {
-    fn run(&mut self, cause: &Cause<'_, S>, script: &[u32]) -> Result<(), Refused> {
-        let mut node = self.clone_node();
-        let input = match cause {
-            Cause::Message(flying) => return self.receive(node, flying, script),
-            Cause::Timer(timer) => {
-                node.ledger.timers_mut().cancel(*timer);
-                Input::Timer(*timer)
-            }
-            Cause::Request(request) => Input::Request((*request).clone()),
-            Cause::Inbox => into_input::<S>(self.id, node.inbox.pop_front().ok_or(Refused::Impossible)?),
-            Cause::Start => Input::Start,
-            Cause::Flush => return self.flush(),
-            Cause::Crash(kept) => return self.crash(*kept, script),
-            Cause::WrongStart(mistake) => return self.start_wrongly(*mistake, script),
-        };
-        self.step(node, input, script)
-    }
-
-    /// The `StepFacts` of the action that has just run, where `before` is the node before the action.
-    fn facts_since(&self, before: &Frozen<S>, cause: &Cause<'_, S>) -> StepFacts {
-        let has_progress = self.facts.has_progress || self.node.machine != before.machine;
-        // Don't count the initial `Start` step as progress. It runs while the initial world is built, so it
-        // does not show that the search explored anything.
-        StepFacts { has_progress: has_progress && !matches!(cause, Cause::Start), ..self.facts }
-    }
-
-    fn clone_node(&self) -> Node<S> {
-        (**self.node).clone()
-    }
-
-    /// Steps the machine with a message from the network, if the machine admits it.
-    fn receive(
-        &mut self,
-        mut node: Node<S>,
-        flying: &InFlight<MessageOf<S>>,
-        script: &[u32],
-    ) -> Result<(), Refused> {
-        let Envelope { from, message, .. } = flying.envelope();
-        let has_admission = self.rules.has_admission;
-        match catch_panic(|| !has_admission || node.machine.admit_message(*from, flying.origin(), message)) {
-            Some(true) => {
-                return self.step(node, Input::Message { from: *from, message: message.clone() }, script);
-            }
-            // The message was rejected, but `admit_message` takes `&mut self` and may have changed the
-            // machine. So we still check the node and keep its new state.
-            Some(false) => {
-                if let Some(bound) = self.rules.spec.exceeded_bound(&node.machine) {
-                    return Err(Refused::Bound(bound));
-                }
-                self.step.is_dropped = true;
-                let breach = node.check_durable_state(&self.rules.spec).err();
-                self.end_phase(node, Outputs::<S>::new(), Records::<S>::new(), breach);
-            }
-            None => self.note_panic(),
-        }
-        Ok(())
-    }
-
-    /// Records the panic that was just caught from a method of the machine as a violation.
-    fn note_panic(&mut self) {
-        self.step.breach.get_or_insert_with(Breach::machine_panicked);
-    }
-
-    /// Steps the machine, and performs the effects that may leave immediately.
-    fn step(&mut self, mut node: Node<S>, input: InputOf<S::Machine>, script: &[u32]) -> Result<(), Refused> {
-        let spec = &self.rules.spec;
-        if script == TOO_WIDE {
-            self.step.breach.get_or_insert(Breach::of(CHOICES_ARE_FEW));
-            return Ok(());
-        }
-        let mut broken = None;
-        let mut choice_ranges = Vec::new();
-        let Some(stepped) = catch_panic(|| node.step(spec, input, script, &mut choice_ranges)) else {
-            // The panic may have left `node` half updated, so discard it and keep the previous state.
-            self.note_panic();
-            return Ok(());
-        };
-        if !choice_ranges.is_empty() && !spec.makes_choices() {
-            broken = Some(Breach::undeclared_choices(&choice_ranges));
-        }
-        if let Some(bound) = spec.exceeded_bound(&node.machine) {
-            return Err(Refused::Bound(bound));
-        }
-        node.sort_held_sends();
-        if spec.ticks().is_empty() {
-            node.clear_due_times();
-        }
-        self.facts.has_read_clock |= stepped.has_read_clock.get();
-        self.facts.has_moved_clock |= node.now != Time::ZERO;
-        self.facts.has_progress |= stepped.has_effect;
-        self.step.has_merged |= stepped.has_merged;
-        let broken = broken.or_else(|| node.check_durable_state(spec).err());
-        self.release_outputs(node, Records::<S>::new(), broken);
-        if let Some(stage) = self.step.phases.last_mut() {
-            stage.timers_set = stepped.timers_set;
-        }
-        Ok(())
-    }
-
-    fn flush(&mut self) -> Result<(), Refused> {
-        let mut node = self.clone_node();
-        let batch = node.ledger.begin_batch(1).ok_or(Refused::Impossible)?;
-        let durable: Records<S> = node.ledger.batch().cloned().collect();
-        let broken = node.persist(durable.iter().cloned()).err().map(|error| Breach::record_refused(&error));
-        node.ledger.complete(batch);
-        self.release_outputs(node, durable, broken);
-        Ok(())
-    }
-
-    /// Crashes the node after the first `kept` pending changes have happened, then recovers and starts it.
-    fn crash(&mut self, kept: usize, script: &[u32]) -> Result<(), Refused> {
-        let mut left = self.clone_node();
-        if kept > left.ledger.pending_changes() {
-            return Err(Refused::Impossible);
-        }
-        let (mut outputs, mut durable) = (Outputs::<S>::new(), Records::<S>::new());
-        let happened: Vec<_> = left.ledger.kept_by_crash(kept).collect();
-        for held in happened {
-            match held {
-                PendingEffect::Record(record) => durable.push(record),
-                PendingEffect::Output(output @ (Output::Send { .. } | Output::Notify(_))) => {
-                    self.perform_output(&mut left, &output);
-                    outputs.push(output);
-                }
-                // Loopbacks and disk reads would only go to the node's own inbox, which the crash wipes.
-                PendingEffect::Output(Output::Loopback(_) | Output::Load { .. }) => {}
-            }
-        }
-        let broken = left.persist(durable.iter().cloned()).err().map(|error| Breach::record_refused(&error));
-        let reborn = self.rules.recover_node(self.id, &left);
-        self.end_phase(left, outputs, durable, broken);
-        self.start(reborn, script)
-    }
-
-    /// Runs the `Start` step of the `recovered` node. If recovery failed, records that as a violation
-    /// instead.
-    fn start(&mut self, recovered: Result<Node<S>, Breach>, script: &[u32]) -> Result<(), Refused> {
-        match recovered {
-            Ok(node) => {
-                self.end_phase(node.clone(), Outputs::<S>::new(), Records::<S>::new(), None);
-                self.step(node, Input::Start, script)
-            }
-            Err(breach) => {
-                self.step.breach.get_or_insert(breach);
-                Ok(())
-            }
-        }
-    }
-
-    /// Crashes the node, which loses all pending effects, and starts it with a wrong disk. If recovery refuses
-    /// that disk, the node recovers from its own.
-    fn start_wrongly(&mut self, mistake: Mistake, script: &[u32]) -> Result<(), Refused> {
-        let left = self.clone_node();
-        let restart = self.rules.start_by_mistake(self.id, &left, mistake).ok_or(Refused::Impossible)?;
-        self.end_phase(left, Outputs::<S>::new(), Records::<S>::new(), None);
-        self.step.refused = restart.refused;
-        self.end_phase(restart.stopped, Outputs::<S>::new(), Records::<S>::new(), None);
-        self.start(restart.restarted, script)
-    }
-
-    /// Performs all outputs that are ready to leave.
-    fn release_outputs(&mut self, mut node: Node<S>, durable: Records<S>, broken: Option<Breach>) {
-        let mut outputs = Outputs::<S>::new();
-        while let Some(output) = node.ledger.next_output() {
-            self.perform_output(&mut node, &output);
-            outputs.push(output);
-        }
-        self.end_phase(node, outputs, durable, broken);
-    }
-
-    /// Finishes one `Phase`: records the node's new state, and the outputs and durable records of that phase.
-    fn end_phase(&mut self, node: Node<S>, outputs: Outputs<S>, durable: Records<S>, breach: Option<Breach>) {
-        let after = Arc::new(Frozen::new(node));
-        self.node = match &mut self.interner {
-            Some(interner) => interner.node(after),
-            None => after,
-        };
-        let (after, timers_set) = (Arc::clone(&self.node), SmallVec::new());
-        self.step.phases.push(Phase { after, outputs, durable, timers_set, breach });
-    }
-
-    /// Performs one output. A message to a node that does not exist is lost.
-    fn perform_output(&mut self, node: &mut Node<S>, output: &OutputOf<S::Machine>) {
-        let spec = &self.rules.spec;
-        match output {
-            Output::Send { to, message }
-                if node_index(*to) < spec.nodes() && spec.is_connected(self.id, *to) =>
-            {
-                self.send(&node.machine, *to, message);
-            }
-            Output::Send { to, .. } => self.facts.has_unknown_receiver |= node_index(*to) >= spec.nodes(),
-            Output::Loopback(message) => {
-                let first_read =
-                    node.inbox.iter().position(|owed| matches!(owed, PendingInput::Loaded { .. }));
-                let overtaken = first_read.filter(|_| spec.loopbacks_overtake_reads());
-                node.inbox
-                    .insert(overtaken.unwrap_or(node.inbox.len()), PendingInput::Loopback(message.clone()));
-            }
-            Output::Notify(notice) => notify_application(spec, node, notice),
-            Output::Load { log, from, upto } => {
-                let entries = node.disk().range(*log, *from..=*upto).cloned().collect();
-                node.inbox.push_back(PendingInput::Loaded { log: *log, from: *from, entries });
-            }
-        }
-    }
-
-    /// Puts a message in flight. Like a real driver, we pass it through `for_peer` (assuming that the peer
-    /// runs the same release), and attach the sender's `origin`.
-    fn send(&mut self, sender: &S::Machine, to: NodeId, message: &MessageOf<S>) {
-        let Rules { spec, symmetric, has_admission, .. } = self.rules;
-        let departure = catch_panic(|| {
-            let origin = if *has_admission { sender.origin() } else { None };
-            (S::Machine::for_peer(message.clone(), S::Machine::CAPABILITIES), origin)
-        });
-        let Some((adapted, origin)) = departure else { return self.note_panic() };
-        let Some(message) = adapted else { return };
-        // Only symmetry reduction uses the signature (a hash that ignores node ids), so skip it otherwise.
-        let signature = if *symmetric { spec.message_signature(&message) } else { 0 };
-        let sent = Arc::new(InFlight::new(Envelope { from: self.id, to, message }, origin, signature));
-        self.step.sends.push(match &mut self.interner {
-            Some(interner) => interner.message::<S>(sent),
-            None => sent,
-        });
-    }
-}
-
-/// Delivers a notice to the modelled application, which may advance its applied index and queue a request in
-/// response.
-fn notify_application<S: Spec>(spec: &S, node: &mut Node<S>, notice: &crate::spec::NoticeOf<S>) {
-    if let Some(applied) = spec.applied_index(notice) {
-        node.applied = node.applied.max(applied);
-    }
-    node.inbox.extend(spec.response(notice).map(PendingInput::Request));
 }

@@ -277,6 +277,10 @@ impl Spec for DiskSpec {
         ])
     }
 
+    fn merges_equal_messages(&self) -> bool {
+        true
+    }
+
     fn faults_are_invisible(&self) -> bool {
         true
     }

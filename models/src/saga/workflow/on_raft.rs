@@ -192,6 +192,10 @@ impl Spec for OnRaftSpec {
         Bounds::from([("terms", Some(MAX_TERM)), ("entries", Some(self.max_entries))])
     }
 
+    fn merges_equal_messages(&self) -> bool {
+        true
+    }
+
     fn faults_are_invisible(&self) -> bool {
         true
     }

@@ -9,7 +9,7 @@ use quorate_check::assert_holds;
 use quorate_check::prelude::*;
 use quorate_check::simulate::{FaultModel, Options, Rng, Seeds, Simulated, Simulation};
 use quorate_check::spec::{Event, ensure};
-use quorate_check::world::{Action, Refused, Rules, Script};
+use quorate_check::world::{Action, CrashPoint, Refused, Rules, Script};
 use serde::{Deserialize, Serialize};
 
 use super::assert_fails;
@@ -187,7 +187,7 @@ fn the_bound_on_drift_ignores_restarts() {
     let rules =
         Rules::new(Recovery::EndsIt, Limits { drift: Some(TICK.unsigned_abs()), ..Limits::default() });
     let mut world = rules.initial_worlds().remove(0);
-    let crash = Action::Crash(HOLDER, 0, Script::new());
+    let crash = Action::Crash(HOLDER, CrashPoint::after(0), Script::new());
     for action in [Action::Tick(HOLDER, TICK), Action::Tick(OTHER, TICK), crash, Action::Tick(OTHER, TICK)] {
         world = rules.apply(&world, &action).unwrap();
     }

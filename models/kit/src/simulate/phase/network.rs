@@ -14,6 +14,10 @@ pub(super) struct Link {
     pub(super) last_arrival: u64,
     /// If bandwidth is limited, the time at which the link finishes transmitting the messages queued so far.
     pub(super) busy_until: u64,
+    /// The serial number of the latest copy that was sent.
+    pub(super) sent: u64,
+    /// The serial number of the latest copy that has arrived. An ordered channel loses every earlier one.
+    pub(super) delivered: u64,
 }
 
 /// Links that are cut for a while.
@@ -47,16 +51,18 @@ impl Phase<'_> {
     /// Schedules the delivery of one copy of a message that is sent at `at`.
     pub(super) fn schedule_delivery(&mut self, flying: Sent, at: u64) {
         let latency = self.faults.delay.draw(&mut self.rng);
-        let Envelope { from, to, message } = &flying.envelope;
-        let pair = node_index(*from) * self.hosts.len() + node_index(*to);
+        let (message, link) = (&flying.envelope.message, self.link_index(&flying));
+        let mut serial = 0;
         let mut due = at.saturating_add(latency);
-        if let Some(link) = self.links.get_mut(pair * 2 + usize::from(flying.is_urgent)) {
+        if let Some(link) = self.links.get_mut(link) {
+            link.sent += 1;
+            serial = link.sent;
             if self.faults.byte_time > 0 {
                 let takes = self.faults.byte_time.saturating_mul(self.rules.message_bytes(message));
                 link.busy_until = link.busy_until.max(at).saturating_add(takes);
                 due = link.busy_until.saturating_add(latency);
             }
-            if !self.faults.reorders {
+            if !self.faults.reorders || self.rules.has_ordered_channels() {
                 due = due.max(link.last_arrival);
                 link.last_arrival = due;
             }
@@ -65,10 +71,28 @@ impl Phase<'_> {
             Some((_, count)) => *count += 1,
             None => self.copies.push((flying.clone(), 1)),
         }
-        self.queue.push(due, Scheduled::Message(flying));
+        self.queue.push(due, Scheduled::Message(flying, serial));
     }
 
-    pub(super) fn deliver(&mut self, flying: Sent) -> Result<(), &'static str> {
+    /// Urgent messages have a link of their own, unless channels are ordered.
+    fn link_index(&self, flying: &Sent) -> usize {
+        let Envelope { from, to, .. } = flying.envelope;
+        let pair = node_index(from) * self.hosts.len() + node_index(to);
+        pair * 2 + usize::from(flying.is_urgent && !self.rules.has_ordered_channels())
+    }
+
+    /// Whether a later message has arrived on the ordered channel of this copy, which a pause or a partition has held up.
+    fn is_overtaken(&mut self, flying: &Sent, serial: u64) -> bool {
+        let index = self.link_index(flying);
+        let Some(link) = self.links.get_mut(index).filter(|_| self.rules.has_ordered_channels()) else {
+            return false;
+        };
+        let is_overtaken = serial <= link.delivered;
+        link.delivered = link.delivered.max(serial);
+        is_overtaken
+    }
+
+    pub(super) fn deliver(&mut self, flying: Sent, serial: u64) -> Result<(), &'static str> {
         let envelope = &flying.envelope;
         let (from, to) = (node_index(envelope.from), node_index(envelope.to));
         let Some(host) = self.hosts.get(to) else { return Ok(()) };
@@ -77,13 +101,13 @@ impl Phase<'_> {
         let parted = aside.is_some() || self.cut.get(from).is_some_and(|cut| cut & bit(to) != 0);
         let holds = self.faults.partitions.as_ref().is_some_and(|partitions| partitions.delays_messages);
         if let Some(until) = host.stopped_until(self.now).filter(|_| !down && !parted) {
-            self.queue.push(until, Scheduled::Message(flying));
+            self.queue.push(until, Scheduled::Message(flying, serial));
             return Ok(());
         }
         if parted && holds && !down {
             let until = self.partition.as_ref().map_or(self.now, |parted| parted.until);
             let until = until.max(aside.unwrap_or(0));
-            self.queue.push(until.max(self.now.saturating_add(1)), Scheduled::Message(flying));
+            self.queue.push(until.max(self.now.saturating_add(1)), Scheduled::Message(flying, serial));
             return Ok(());
         }
         let Some(at) = self.copies.iter().position(|(other, _)| *other == flying) else {
@@ -100,7 +124,7 @@ impl Phase<'_> {
                 false
             }
         };
-        match (down || parted, more) {
+        match (down || parted || self.is_overtaken(&flying, serial), more) {
             (true, true) => Ok(()),
             (true, false) => self.apply(Action::Drop(envelope)),
             (false, true) => self.apply_to_node(to, Action::Duplicate(envelope, Script::new())),

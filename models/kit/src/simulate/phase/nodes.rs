@@ -9,7 +9,8 @@ use super::super::host::{Host, State};
 use super::super::nanos;
 use super::{Phase, Scheduled};
 use crate::erased::AnyValue;
-use crate::world::{Action, Script, node_index};
+use crate::node::{CrashCut, InboxPick};
+use crate::world::{Action, CrashPoint, Script, node_index};
 
 impl Phase<'_> {
     pub(super) fn expire(&mut self, id: NodeId, timer: AnyValue, expiry: u64) -> Result<(), &'static str> {
@@ -49,7 +50,10 @@ impl Phase<'_> {
             return Ok(());
         }
         host.inbox_scheduled = false;
-        self.apply_to_node(id, Action::Inbox(id, Script::new()))
+        let picks = self.world.node(id).map(|node| node.picks()).unwrap_or_default();
+        let is_unusual = picks.len() > 1 && self.rng.below(4) == 0;
+        let pick = if is_unusual { self.rng.pick(&picks).copied() } else { None };
+        self.apply_to_node(id, Action::Inbox(id, pick.unwrap_or(InboxPick::NEXT), Script::new()))
     }
 
     /// Crashes a random node, either now or during the next write.
@@ -93,7 +97,7 @@ impl Phase<'_> {
         let kept = self.kept_effects(id, tears);
         let Some(host) = self.hosts.get_mut(node_index(id)) else { return Ok(()) };
         host.crash(now.saturating_add(lasts));
-        self.apply_to_node(id, Action::Crash(id, kept, Script::new()))
+        self.apply_to_node(id, Action::Crash(id, CrashPoint::Pending(kept), Script::new()))
     }
 
     /// Restarts a random node with an operator's mistake that the protocol claims to survive, if there is
@@ -120,18 +124,17 @@ impl Phase<'_> {
         self.apply_to_node(id, Action::WrongStart(id, mistake, Script::new()))
     }
 
-    /// Picks how many of the node's pending changes take effect before it crashes. Without `tears`, all of
-    /// them do.
-    pub(super) fn kept_effects(&mut self, id: NodeId, tears: bool) -> usize {
-        let Some(node) = self.world.node(id) else { return 0 };
-        let all = node.pending_changes();
+    /// Picks which of the node's pending changes take effect before it crashes. Without `tears`, all of them do.
+    pub(super) fn kept_effects(&mut self, id: NodeId, tears: bool) -> CrashCut {
+        let Some(node) = self.world.node(id) else { return CrashCut::after(0) };
+        let all = CrashCut::after(node.pending_changes());
         let kept = match self.rng.below(4) {
             _ if !tears => all,
-            0 => 0,
+            0 => CrashCut::after(0),
             1 => all,
             _ => self.rng.pick(&node.crash_points()).copied().unwrap_or(all),
         };
-        self.record.tally.lossy_crashes += u64::from(kept < all);
+        self.record.tally.lossy_crashes += u64::from(kept != all);
         kept
     }
 
