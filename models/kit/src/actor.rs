@@ -77,6 +77,8 @@ impl<M> Explorable for M where
 /// The maximum number of queued messages from a node to itself. Beyond it, the oldest is delivered
 /// immediately. Without a limit, a timer that sends such a message would make the state space infinite.
 const LOOPBACKS_MAX: usize = 4;
+/// How many equal notices an actor retains by default. With one, "each notice is emitted once" could never fail.
+const NOTICE_COPIES_MIN: usize = 2;
 
 type Disk<M> = Image<<M as Machine>::Cell, <M as Machine>::Entry>;
 type Recovery<M> = dyn Fn(NodeId, &Disk<M>) -> Result<M, RecoverError> + Send + Sync;
@@ -91,6 +93,7 @@ pub struct MachineActor<M: Explorable> {
     first_disk: Disk<M>,
     requests: fn(&ActorState<M>) -> Vec<M::Request>,
     is_retained: fn(&M::Notice) -> bool,
+    notice_copies: usize,
     may_read_clock: bool,
     can_expire: fn(M::Timer) -> bool,
 }
@@ -126,6 +129,7 @@ impl<M: Explorable> MachineActor<M> {
             first_disk: Image::default(),
             requests: |_| Vec::new(),
             is_retained: |_| false,
+            notice_copies: NOTICE_COPIES_MIN,
             may_read_clock: false,
             can_expire: |_| true,
         }
@@ -145,10 +149,16 @@ impl<M: Explorable> MachineActor<M> {
 
     /// Selects the notices that [`Storage::notices`] retains for properties. By default it retains none, since each adds states.
     ///
-    /// It retains at most two equal notices. That shows a repetition, and keeps the model finite.
+    /// It retains up to two equal notices. That shows a repetition, and keeps the model finite.
     #[must_use]
     pub fn with_notices(self, is_retained: fn(&M::Notice) -> bool) -> Self {
         Self { is_retained, ..self }
+    }
+
+    /// Retains up to `copies_max` equal notices, for a property that counts beyond two. It never retains fewer than two.
+    #[must_use]
+    pub fn with_repeated_notices(self, copies_max: usize) -> Self {
+        Self { notice_copies: copies_max.max(NOTICE_COPIES_MIN), ..self }
     }
 
     /// Lets steps read the clock, which always shows zero. Nothing that depends on the time is then explored.
@@ -200,7 +210,7 @@ impl<M: Explorable> MachineActor<M> {
                         state.loop_back();
                     }
                 }
-                Output::Notify(notice) if (self.is_retained)(&notice) => state.retain(notice),
+                Output::Notify(notice) if (self.is_retained)(&notice) => state.retain(notice, self.notice_copies),
                 Output::Notify(_) => {}
                 Output::Load { log, from, upto } => state.read(log, from..=upto),
             }

@@ -50,6 +50,11 @@ impl<K: Eq + Hash, V: Clone> Cache<K, V> {
         self.young.get(key).or_else(|| self.old.get(key))
     }
 
+    /// Returns the cached value for `key` if it has been used recently.
+    pub(crate) fn peek_young(&self, key: &K) -> Option<&V> {
+        self.young.get(key)
+    }
+
     /// All entries, in any order.
     #[allow(clippy::disallowed_methods, reason = "the caller only asks whether any entry has a collision")]
     pub(crate) fn entries(&self) -> impl Iterator<Item = (&K, &V)> {

@@ -30,11 +30,7 @@ const INLINE: usize = 4;
 pub(crate) fn transmitted<M: Data>(message: &M) -> Result<M, String> {
     let mut bytes = Vec::new();
     quorate::wire::encode(message, usize::MAX, &mut bytes).map_err(|error| error.to_string())?;
-    match postcard::take_from_bytes(&bytes) {
-        Ok((decoded, [])) => Ok(decoded),
-        Ok((_, rest)) => Err(format!("decoding leaves {} of its bytes unread", rest.len())),
-        Err(error) => Err(error.to_string()),
-    }
+    quorate::wire::decode(&bytes).map_err(|error| error.to_string())
 }
 
 /// A message in flight. Messages from a node to itself do not pass through the network.

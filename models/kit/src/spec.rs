@@ -24,6 +24,8 @@ mod property;
 mod rendering;
 mod waiver;
 
+use std::any::TypeId;
+use std::cell::Cell;
 use std::fmt::Debug;
 use std::hash::Hash;
 
@@ -70,6 +72,12 @@ pub type CellOf<S> = <<S as Spec>::Machine as Machine>::Cell;
 pub type EntryOf<S> = <<S as Spec>::Machine as Machine>::Entry;
 /// The notices of a protocol.
 pub type NoticeOf<S> = <<S as Spec>::Machine as Machine>::Notice;
+
+thread_local! {
+    /// The type of the last spec that has run the default of [`Spec::check_transition`] on this thread. A search can skip
+    /// visited successors of such a spec without building them.
+    pub(crate) static LAST_WITHOUT_TRANSITION_CHECK: Cell<Option<TypeId>> = const { Cell::new(None) };
+}
 
 /// A configured protocol with its properties: everything that model checking and simulation need.
 pub trait Spec: Clone + Send + Sync + 'static {
@@ -143,6 +151,7 @@ pub trait Spec: Clone + Send + Sync + 'static {
     /// The name of the property that this action violates, as for `observe`.
     fn check_transition(&self, before: &World<Self>, after: &World<Self>) -> Result<(), &'static str> {
         let _ = (before, after);
+        LAST_WITHOUT_TRANSITION_CHECK.set(Some(TypeId::of::<Self>()));
         Ok(())
     }
 

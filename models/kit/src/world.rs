@@ -18,6 +18,8 @@ mod interruptions;
 mod limits;
 mod mistake;
 mod notes;
+mod outline;
+mod preview;
 mod runner;
 mod start;
 mod successors;
@@ -33,7 +35,6 @@ use smallvec::SmallVec;
 use crate::basics::{Kind, Reductions};
 use crate::coverage::{Coverage, StepFacts};
 use crate::ghost_state::GhostState;
-use crate::hash::fingerprint;
 use crate::network::Network;
 use crate::node::{Frozen, RECORDS_APPLY, RECOVERY_RESTORES_STATE};
 use crate::panics::catch_property_panic;
@@ -56,6 +57,8 @@ pub(crate) use limits::bounds;
 pub use limits::{Limits, Spent};
 pub use mistake::{FoundState, Mistake, disk_of};
 use notes::Notes;
+pub(crate) use outline::Outline;
+pub(crate) use preview::IsKnown;
 pub(crate) use start::UNRENAMED_ORIGINS;
 pub use successors::{Lost, Successor};
 use transition::StepCache;
@@ -188,13 +191,13 @@ impl<S: Spec> World<S> {
     /// The 64-bit fingerprint of the whole world.
     #[must_use]
     pub fn fingerprint(&self) -> u64 {
-        fingerprint(self)
+        self.with_outline(|outline| outline.fingerprint())
     }
 
     /// The 64-bit fingerprint without the numbers of faults spent.
     #[must_use]
     pub fn fingerprint_without_faults(&self) -> u64 {
-        fingerprint(&WithoutFaults(self))
+        self.with_outline(|outline| outline.fingerprint_without_faults())
     }
 
     /// The ids of all nodes.
@@ -239,40 +242,7 @@ impl<S: Spec> Eq for World<S> {}
 
 impl<S: Spec> Hash for World<S> {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        WithoutFaults(self).hash(state);
-        let Spent { duplicates, crashes, ticks, wrong_starts, requests: _ } = self.spent;
-        (duplicates, crashes, ticks).hash(state);
-        // Most worlds have no wrong starts. Skipping a zero keeps their fingerprints independent of this
-        // field.
-        if wrong_starts > 0 {
-            wrong_starts.hash(state);
-        }
-    }
-}
-
-/// Hashes a world without its fault counters. The number of requests is still included.
-struct WithoutFaults<'a, S: Spec>(&'a World<S>);
-
-impl<S: Spec> Hash for WithoutFaults<'_, S> {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        let World {
-            nodes,
-            network,
-            spent,
-            counted: _,
-            ghost_state,
-            violated_property,
-            reason: _,
-            silent_node,
-        } = self.0;
-        state.write_usize(nodes.len());
-        for node in nodes {
-            state.write_u64(node.fingerprint());
-        }
-        network.hash(state);
-        spent.requests.hash(state);
-        state.write_u64(ghost_state.fingerprint());
-        (violated_property, silent_node).hash(state);
+        self.with_outline(|outline| outline.hash(state));
     }
 }
 

@@ -34,10 +34,6 @@ const ENTRY_POINTS: &[EntryPoint] = &[
     ("assert_all_hold_with_stateright", &[], |spec| {
         quorate_check::assert_all_hold_with_stateright(spec, limits());
     }),
-    ("assert_holds", SEARCH, |spec| quorate_check::assert_holds(spec, limits())),
-    ("assert_holds_with_stateright", SEARCH, |spec| {
-        quorate_check::assert_holds_with_stateright(spec, limits());
-    }),
     ("assert_walks_hold", WALK, |spec| _ = quorate_check::assert_walks_hold(spec, limits(), 0..9, 50)),
     ("WorldCheck::assert_holds", SEARCH, |spec| assert_check(&safety_world(spec))),
     ("LivenessCheck::assert_holds", LIVENESS, |spec| assert_check(&liveness_world(spec))),
@@ -101,8 +97,8 @@ fn a_false_claim_fails_or_is_named_as_not_judged() {
 fn numbered_requests_without_a_limit_are_named_as_not_judged() {
     if env::var_os(IS_CHILD).is_some() {
         let limits = Limits::faults(2, 0, 0);
-        quorate_check::assert_holds(Flaw::IsDiskless, limits);
-        quorate_check::assert_holds_with_stateright(Flaw::IsDiskless, limits);
+        quorate_check::assert_all_hold(Flaw::IsDiskless, limits);
+        quorate_check::assert_all_hold_with_stateright(Flaw::IsDiskless, limits);
         let registry = Registry::of_world("courier", Flaw::IsDiskless, limits);
         assert_check(&*registry.protocols[0].checks[0]);
         return;

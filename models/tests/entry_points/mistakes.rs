@@ -25,7 +25,7 @@ fn a_start_or_a_prologue_that_is_cut_short_is_named() {
     if env::var_os(IS_CHILD).is_some() {
         // Some of these worlds are vacuous. The message of their failure then has the line.
         for (oddity, _) in cases {
-            failure(|| quorate_check::assert_holds(oddity, Limits::faults(2, 0, 0)));
+            failure(|| quorate_check::assert_all_hold(oddity, Limits::faults(2, 0, 0)));
         }
         return;
     }

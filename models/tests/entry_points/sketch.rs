@@ -217,8 +217,8 @@ impl Spec for Sketch {
         false
     }
 
-    fn keeps_equal_messages(&self) -> bool {
-        matches!(self, Self::Debits { keeps_copies: true, .. } | Self::HeldDebits)
+    fn merges_equal_messages(&self) -> bool {
+        !matches!(self, Self::Debits { keeps_copies: true, .. } | Self::HeldDebits)
     }
 
     fn makes_choices(&self) -> bool {

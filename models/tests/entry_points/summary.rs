@@ -63,7 +63,7 @@ fn a_report_is_summarised_only_once() {
 
 #[test]
 fn a_timer_that_may_not_expire_counts_as_withheld() {
-    let check = || quorate_check::assert_holds(Flaw::WithholdsTimer, courier::limits());
+    let check = || quorate_check::assert_all_hold(Flaw::WithholdsTimer, courier::limits());
     let Some(output) = printed(check) else { return };
     assert!(output.contains("bounds that withheld actions: can_expire, "), "{output}");
 }
@@ -129,7 +129,7 @@ fn a_summary_says_if_steps_were_compared_only_under_swaps() {
 
 #[test]
 fn a_summary_reports_a_merge_in_the_ledger() {
-    let Some(output) = printed(|| quorate_check::assert_holds(Sketch::HeldDebits, requests(1))) else {
+    let Some(output) = printed(|| quorate_check::assert_all_hold(Sketch::HeldDebits, requests(1))) else {
         return;
     };
     assert!(output.contains("waited for one fsync were merged"), "{output}");

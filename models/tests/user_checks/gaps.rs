@@ -10,7 +10,7 @@ use quorate_check::liveness::{self, LeadsTo, LivenessCheck};
 use quorate_check::prelude::*;
 use quorate_check::spec::{Event, ensure};
 use quorate_check::world::{Action, ActionOf, Rules};
-use quorate_check::{assert_holds, assert_holds_with_stateright};
+use quorate_check::{assert_all_hold, assert_all_hold_with_stateright};
 
 const NAME: CellId = CellId(0);
 const QUIET: &str = "no bell rings";
@@ -168,7 +168,7 @@ fn limits(in_flight: u64) -> Limits {
 }
 
 /// Each way in which a test can check a world.
-const ENTRY_POINTS: [fn(Bells, Limits); 3] = [assert_holds, assert_holds_with_stateright, |spec, limits| {
+const ENTRY_POINTS: [fn(Bells, Limits); 3] = [assert_all_hold, assert_all_hold_with_stateright, |spec, limits| {
     let world: &dyn Check = &WorldCheck::new("bells", "world", "", move |_| (spec.clone(), limits));
     world.assert_holds(&RunOptions::default());
 }];
@@ -253,7 +253,7 @@ impl Spec for Turnstile {
 
 #[test]
 fn a_request_that_changes_only_the_history_is_enough() {
-    assert_holds(Turnstile, limits(1));
+    assert_all_hold(Turnstile, limits(1));
 }
 
 #[test]
@@ -432,8 +432,8 @@ fn many_sometimes_properties_are_reached_or_refused() {
     }
     assert_passes(&ringing(reached::<70>), limits(1));
     let spec = ringing(reached::<130>);
-    assert_holds(spec.clone(), limits(1));
-    assert_panics(|| assert_holds_with_stateright(spec, limits(1)), &["stateright tracks 128 properties"]);
+    assert_all_hold(spec.clone(), limits(1));
+    assert_panics(|| assert_all_hold_with_stateright(spec, limits(1)), &["stateright tracks 128 properties"]);
 }
 
 #[test]

@@ -1,12 +1,12 @@
 //! A property that panics is reported with its trace, and not as a search that has stopped.
 
 use quorate_check::prelude::*;
-use quorate_check::{assert_holds, assert_holds_with_stateright};
+use quorate_check::{assert_all_hold, assert_all_hold_with_stateright};
 
 use super::assert_explained;
 use super::purity::{Draw, limits};
 
-const ENGINES: [fn(Draw, Limits); 2] = [assert_holds, assert_holds_with_stateright];
+const ENGINES: [fn(Draw, Limits); 2] = [assert_all_hold, assert_all_hold_with_stateright];
 
 #[test]
 fn a_predicate_that_panics_is_violated() {

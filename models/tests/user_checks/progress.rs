@@ -58,12 +58,12 @@ fn assert_prints_progress(search: fn(Counters, Limits)) {
 
 #[test]
 fn the_builtin_search_prints_its_progress() {
-    assert_prints_progress(quorate_check::assert_holds);
+    assert_prints_progress(quorate_check::assert_all_hold);
 }
 
 #[test]
 fn stateright_prints_its_progress() {
-    assert_prints_progress(quorate_check::assert_holds_with_stateright);
+    assert_prints_progress(quorate_check::assert_all_hold_with_stateright);
 }
 
 #[test]

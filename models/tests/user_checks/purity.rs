@@ -9,7 +9,7 @@ use quorate_check::check::{Check, Level, Progress, RunOptions};
 use quorate_check::explore::WorldCheck;
 use quorate_check::liveness::LivenessCheck;
 use quorate_check::prelude::*;
-use quorate_check::{assert_holds, assert_holds_with_stateright};
+use quorate_check::{assert_all_hold, assert_all_hold_with_stateright};
 
 use super::assert_explained;
 
@@ -138,7 +138,7 @@ pub(crate) fn limits() -> Limits {
 
 #[test]
 fn a_step_that_depends_on_the_order_of_a_hash_set_is_found() {
-    let engines: [fn(Draw, Limits); 3] = [assert_holds, assert_holds_with_stateright, assert_check_holds];
+    let engines: [fn(Draw, Limits); 3] = [assert_all_hold, assert_all_hold_with_stateright, assert_check_holds];
     for engine in engines {
         engine(Draw::SOUND, limits());
         for pick in [Pick::FirstOfNewSet, Pick::FirstOfStoredSet] {
@@ -157,7 +157,7 @@ fn assert_check_holds(spec: Draw, limits: Limits) {
 #[should_panic(expected = "steps and properties are deterministic")]
 fn the_first_start_is_repeated() {
     let without_steps = Limits { requests: Some(0), ..limits() };
-    assert_holds(Draw { draws_at: 0, pick: Pick::FirstOfNewSet, ..Draw::SOUND }, without_steps);
+    assert_all_hold(Draw { draws_at: 0, pick: Pick::FirstOfNewSet, ..Draw::SOUND }, without_steps);
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn a_waiver_spares_only_a_check_the_repetition() {
     let impure = Draw { pick: Pick::FirstOfStoredSet, waivers: &[Waiver::Repetition], ..Draw::SOUND };
     let waived = impure.clone();
     assert!(std::panic::catch_unwind(|| assert_check_holds(waived, limits())).is_ok());
-    assert_holds(impure, limits());
+    assert_all_hold(impure, limits());
 }
 
 #[test]
@@ -181,14 +181,14 @@ fn a_liveness_world_repeats_its_steps() {
 #[should_panic(expected = "steps and properties are deterministic")]
 fn a_request_that_is_offered_only_sometimes_is_found() {
     static OFFERS: AtomicBool = AtomicBool::new(true);
-    assert_holds(Draw { offers_request: || OFFERS.fetch_not(Ordering::Relaxed), ..Draw::SOUND }, limits());
+    assert_all_hold(Draw { offers_request: || OFFERS.fetch_not(Ordering::Relaxed), ..Draw::SOUND }, limits());
 }
 
 #[test]
 #[should_panic(expected = "VIOLATED: the invariant")]
 fn no_step_is_repeated_after_a_violation() {
     let invariant = |world: &World<Draw>| world.machines().all(|raffle| raffle.requests == 0);
-    assert_holds(Draw { pick: Pick::FirstOfNewSet, invariant, ..Draw::SOUND }, limits());
+    assert_all_hold(Draw { pick: Pick::FirstOfNewSet, invariant, ..Draw::SOUND }, limits());
 }
 
 #[test]
@@ -214,5 +214,5 @@ fn a_violation_that_does_not_recur_is_reported() {
 #[should_panic(expected = "steps and properties are deterministic")]
 fn the_step_from_the_thousandth_state_is_repeated() {
     let impure = Draw { draws_at: 1000, pick: Pick::FirstOfNewSet, ..Draw::SOUND };
-    assert_holds(impure, Limits { requests: Some(1000), ..limits() });
+    assert_all_hold(impure, Limits { requests: Some(1000), ..limits() });
 }

@@ -8,7 +8,7 @@ use quorate_check::explore::{self, StaterightModel};
 use quorate_check::spec::Spec;
 use quorate_check::stateright::{Checker, Model};
 use quorate_check::world::{Limits, Rules};
-use quorate_check::{assert_holds, assert_holds_with_stateright};
+use quorate_check::{assert_all_hold, assert_all_hold_with_stateright};
 use quorate_models::raft::RaftSpec;
 use quorate_models::saga::workflow::WorkflowSpec;
 
@@ -53,7 +53,7 @@ fn a_world_in_which_nothing_happens_fails() {
 #[test]
 #[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_failure_has_a_trace_the_machines_and_a_drawing() {
-    let engines: [fn(Claims, Limits); 2] = [assert_holds, assert_holds_with_stateright];
+    let engines: [fn(Claims, Limits); 2] = [assert_all_hold, assert_all_hold_with_stateright];
     for engine in engines {
         engine(claims(Bug::None), limits());
         let words = [ONE_WINNER, "   1. n", ": crash, ", "the state at its end:\nn0: "];
@@ -77,7 +77,7 @@ fn stateright_keeps_the_shortest_of_its_discoveries() {
 #[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_configuration_of_raft_may_number_its_nodes_from_one() {
     let spec = RaftSpec::new(2, 1).configured(|config| config.voters = vec![NodeId(1), NodeId(2)]);
-    assert_holds(spec, Limits { requests: Some(1), ..Limits::faults(2, 0, 0) });
+    assert_all_hold(spec, Limits { requests: Some(1), ..Limits::faults(2, 0, 0) });
 }
 
 fn workflow(script: Vec<Command>) -> WorkflowSpec {
@@ -94,13 +94,13 @@ fn a_saga_is_checked_under_its_own_name_and_version() {
         version: Version(3),
         input: [].into(),
     };
-    assert_holds(WorkflowSpec { expect: [true, false, false], ..workflow(vec![start]) }, limits());
+    assert_all_hold(WorkflowSpec { expect: [true, false, false], ..workflow(vec![start]) }, limits());
 }
 
 #[test]
 #[should_panic(expected = "NEVER REACHED: a workflow starts")]
 fn a_script_that_starts_no_saga_fails() {
-    assert_holds(workflow(Vec::new()), limits());
+    assert_all_hold(workflow(Vec::new()), limits());
 }
 
 #[test]

@@ -12,9 +12,6 @@ use quorate::time::Time;
 
 use super::Explorable;
 
-/// How many equal notices an actor retains.
-const NOTICE_COPIES: usize = 2;
-
 /// The state of a [`MachineActor`](super::MachineActor).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ActorState<M: Explorable> {
@@ -163,8 +160,8 @@ impl<M: Explorable> ActorState<M> {
         }
     }
 
-    pub(super) fn retain(&mut self, notice: M::Notice) {
-        if self.storage.notices.iter().filter(|known| **known == notice).count() < NOTICE_COPIES {
+    pub(super) fn retain(&mut self, notice: M::Notice, copies_max: usize) {
+        if self.storage.notices.iter().filter(|known| **known == notice).count() < copies_max {
             Arc::make_mut(&mut self.storage).notices.push(notice);
         }
     }
@@ -190,7 +187,7 @@ impl<M: Explorable> Storage<M> {
     }
 
     /// The [selected](super::MachineActor::with_notices) notices that the application has received in all starts, oldest first.
-    /// A notice that is repeated more often is listed twice.
+    /// A repeated notice is listed twice, unless the actor [retains more](super::MachineActor::with_repeated_notices).
     #[must_use]
     pub fn notices(&self) -> &[M::Notice] {
         &self.notices

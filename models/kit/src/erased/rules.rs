@@ -13,7 +13,7 @@ use crate::replay::crash_effects;
 use crate::spec::{Claim, MessageOf, PhaseLabel, RequestOf, Shown, Spec, TimerOf, Waiver};
 use crate::symmetry::Renaming;
 use crate::world::{
-    Action, ActionOf, Limits, Refused, Rules, Script, Successor, Withheld, bounds, count_withheld,
+    Action, ActionOf, IsKnown, Limits, Refused, Rules, Script, Successor, Withheld, bounds, count_withheld,
 };
 
 /// A type-erased [`Rules`]. Undocumented methods forward to the `Rules` method of the same name. Properties
@@ -58,6 +58,14 @@ pub(crate) trait AnyRules: Send + Sync + 'static {
     fn apply_recorded(&self, world: &AnyWorld, action: &AnyAction) -> Result<AnyWorld, Refused>;
     /// Appends the resulting world of each of [`Rules::successors`].
     fn successors(&self, world: &AnyWorld, successors: &mut Vec<AnyWorld>, withheld: &mut Withheld);
+    /// As `successors`, but may append `None` for a world that `is_known`.
+    fn new_successors(
+        &self,
+        world: &AnyWorld,
+        is_known: IsKnown<'_>,
+        successors: &mut Vec<Option<AnyWorld>>,
+        withheld: &mut Withheld,
+    );
     /// The actions that lead to each of the `successors`, in the same order.
     fn moves(&self, world: &AnyWorld) -> Vec<Move>;
     /// All possible actions with their results, without reductions, for the liveness check. Actions that a
@@ -329,6 +337,18 @@ impl<S: Spec> AnyRules for Rules<S> {
     fn successors(&self, world: &AnyWorld, successors: &mut Vec<AnyWorld>, withheld: &mut Withheld) {
         self.for_each_successor(world.typed(), withheld, &mut |found| {
             successors.push(AnyWorld::new(found.next));
+        });
+    }
+
+    fn new_successors(
+        &self,
+        world: &AnyWorld,
+        is_known: IsKnown<'_>,
+        successors: &mut Vec<Option<AnyWorld>>,
+        withheld: &mut Withheld,
+    ) {
+        self.for_each_new_successor(world.typed(), is_known, withheld, &mut |next| {
+            successors.push(next.map(AnyWorld::new))
         });
     }
 

@@ -20,7 +20,7 @@ use super::reached::ReachedProperties;
 use super::visited::{BudgetCombinations, Visit, Visited};
 use crate::engine::Progress;
 use crate::erased::{AnyRules, AnyWorld, Move};
-use crate::world::{Spent, Withheld};
+use crate::world::{Outline, Spent, Withheld};
 
 /// The largest number of worlds that a worker takes from the shared queue at once.
 const BATCH: usize = 64;
@@ -187,6 +187,16 @@ impl<'a> Search<'a> {
         (!known).then(|| PendingWorld { path: way(), world, fingerprint, depth })
     }
 
+    /// Whether `visit` would return `None` for the world with this outline.
+    fn is_known(&self, outline: &Outline<'_>) -> bool {
+        let fingerprint = if self.fingerprints_budgets {
+            outline.fingerprint()
+        } else {
+            outline.fingerprint_without_faults()
+        };
+        self.visited.contains(fingerprint, &outline.spent)
+    }
+
     /// The layer in which a world is expanded: the total number of faults spent, or 0 if layers are not in
     /// use.
     fn layer(&self, world: &AnyWorld) -> usize {
@@ -200,7 +210,7 @@ impl<'a> Search<'a> {
         &self,
         waiting: &PendingWorld,
         layer: usize,
-        moves: &mut Vec<AnyWorld>,
+        moves: &mut Vec<Option<AnyWorld>>,
         here: &mut Vec<PendingWorld>,
         elsewhere: &mut Vec<(usize, PendingWorld)>,
     ) {
@@ -219,11 +229,13 @@ impl<'a> Search<'a> {
         self.reached.note(self.rules, world);
         let mut count = self.counts.local();
         count.count_expanded(*depth);
-        self.rules.successors(world, moves, &mut count.withheld);
+        self.rules.new_successors(world, &|outline| self.is_known(outline), moves, &mut count.withheld);
         count.states += moves.len() as u64;
         drop(count);
         for (number, next) in (0..).zip(moves.drain(..)) {
-            let Some(next) = self.visit(next, Some(path), number, depth.saturating_add(1)) else {
+            let Some(next) =
+                next.and_then(|next| self.visit(next, Some(path), number, depth.saturating_add(1)))
+            else {
                 continue;
             };
             match self.layer(&next.world) {

@@ -120,6 +120,12 @@ impl Visited {
         Visit::New
     }
 
+    /// Whether `insert` would return [`Visit::Known`].
+    pub(super) fn contains(&self, print: u64, spent: &Spent) -> bool {
+        let (_, no_more) = self.bits(spent);
+        self.shard(print).get(&print).is_some_and(|ways| ways & no_more != 0)
+    }
+
     /// Whether the world with this fingerprint was also reached with strictly fewer faults than `spent`, so
     /// that it need not be expanded for `spent`.
     pub(super) fn is_covered(&self, print: u64, spent: &Spent) -> bool {

@@ -49,6 +49,9 @@ impl<S: Spec> Node<S> {
     }
 
     pub(crate) fn for_each_crash_point(&self, visit: &mut dyn FnMut(CrashCut)) {
+        if !self.ledger.has_pending() {
+            return visit(CrashCut::after(0));
+        }
         let mut outputs = Vec::new();
         let mut batches = Vec::new();
         let mut position = 0;

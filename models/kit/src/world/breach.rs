@@ -61,7 +61,7 @@ impl Breach {
     }
 
     pub(crate) fn undecodable(message: &dyn Debug, error: &str) -> Self {
-        Self::because(MESSAGES_DECODE, format!("{message:?} does not: {error}"))
+        Self::because(MESSAGES_DECODE, format!("{message:?} cannot: {error}"))
     }
 
     pub(crate) fn record_refused(error: &ApplyError) -> Self {

@@ -58,6 +58,8 @@ impl<S: Spec> Rules<S> {
             actions.extend(world.network.arrivals().map(|flying| Action::Drop(flying.envelope().clone())));
         }
         self.add_message_actions(world, actions, withheld, scripts_max);
+        let may_crash = self.limits.crashes.is_none_or(|most| world.spent.crashes < most);
+        let mut withheld_crashes = 0;
         for (id, node) in world.ids().zip(world.nodes()) {
             for (timer, _) in node.ledger.timers().iter() {
                 if !self.spec.can_expire(id, &timer) {
@@ -85,10 +87,19 @@ impl<S: Spec> Rules<S> {
                 });
             }
             self.add_request_actions(world, id, node, actions, withheld, scripts_max);
-            self.add_crash_actions(world, id, node, actions, withheld, scripts_max);
+            node.for_each_crash_point(&mut |cut| {
+                if !may_crash {
+                    withheld_crashes += 1;
+                    return;
+                }
+                self.for_each_restart(id, node, cut, scripts_max, &mut |script| {
+                    actions.push(Action::Crash(id, CrashPoint::Pending(cut), script));
+                });
+            });
             self.add_wrong_start_actions(world, id, node, actions, withheld, scripts_max);
             self.add_tick_actions(world, id, actions, withheld);
         }
+        count_all_withheld(withheld, "crashes", withheld_crashes);
     }
 
     fn add_message_actions(
@@ -99,6 +110,7 @@ impl<S: Spec> Rules<S> {
         scripts_max: u32,
     ) {
         let again = self.limits.duplicates.is_none_or(|most| world.spent.duplicates < most);
+        let mut withheld_duplicates = 0;
         for flying in world.network.arrivals() {
             let envelope = flying.envelope();
             let Some(node) = world.node(envelope.to) else { continue };
@@ -111,10 +123,11 @@ impl<S: Spec> Rules<S> {
                 if again {
                     actions.push(Action::Duplicate(envelope.clone(), script));
                 } else {
-                    count_withheld(withheld, "duplicates");
+                    withheld_duplicates += 1;
                 }
             });
         }
+        count_all_withheld(withheld, "duplicates", withheld_duplicates);
     }
 
     /// A copy of `node` after `admit_message` has seen the message. That call may change the machine, and
@@ -151,26 +164,6 @@ impl<S: Spec> Rules<S> {
                 },
             );
         }
-    }
-
-    fn add_crash_actions(
-        &self,
-        world: &World<S>,
-        id: NodeId,
-        node: &Frozen<S>,
-        actions: &mut Vec<ActionOf<S>>,
-        withheld: &mut Withheld,
-        scripts_max: u32,
-    ) {
-        let more = self.limits.crashes.is_none_or(|most| world.spent.crashes < most);
-        node.for_each_crash_point(&mut |cut| {
-            if !more {
-                return count_withheld(withheld, "crashes");
-            }
-            self.for_each_restart(id, node, cut, scripts_max, &mut |script| {
-                actions.push(Action::Crash(id, CrashPoint::Pending(cut), script));
-            });
-        });
     }
 
     /// Calls `each` with every script of the `Start` step after a crash, which is part of the crash action.
@@ -349,5 +342,11 @@ impl<S: Spec> Rules<S> {
 }
 
 pub(crate) fn count_withheld(withheld: &mut Withheld, bound: &'static str) {
-    *withheld.entry(bound).or_default() += 1;
+    count_all_withheld(withheld, bound, 1);
+}
+
+fn count_all_withheld(withheld: &mut Withheld, bound: &'static str, actions: u64) {
+    if actions > 0 {
+        *withheld.entry(bound).or_default() += actions;
+    }
 }

@@ -3,7 +3,7 @@
 
 use std::fmt::Debug;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 use quorate::id::NodeId;
 
@@ -17,6 +17,8 @@ const MERGED_IN_LEDGER: &str = "equal messages that waited for one fsync were me
 pub(crate) struct Notes {
     has_merged: AtomicBool,
     has_impure_step: AtomicBool,
+    /// Whether the spec has its own `check_transition`, once `preview.rs` has found that out.
+    pub(super) checks_transitions: OnceLock<bool>,
     lines: Mutex<Vec<String>>,
 }
 

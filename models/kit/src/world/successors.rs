@@ -65,10 +65,14 @@ use smallvec::SmallVec;
 
 use super::apply::AppliedAction;
 use super::choices::SEARCH_SCRIPTS_MAX;
+use super::preview::IsKnown;
 use super::transition::Sent;
 use super::{Action, ActionOf, Refused, Rules, Spent, Withheld, World, count_withheld};
 use crate::network::{Envelope, Network};
 use crate::spec::{MessageOf, Spec};
+
+/// Room for the actions of a typical state, so that their list is allocated once.
+const ACTIONS_EXPECTED: usize = 16;
 
 /// The messages that are lost to make room for others.
 pub type Lost<M> = SmallVec<[Envelope<M>; 1]>;
@@ -98,8 +102,34 @@ impl<S: Spec> Rules<S> {
         withheld: &mut Withheld,
         visit: &mut dyn FnMut(Successor<S>),
     ) {
+        for action in self.explored_actions(world, withheld) {
+            self.follow(world, action, withheld, visit);
+        }
+    }
+
+    /// As `for_each_successor`, but may pass `None` for a successor that `is_known` (see `preview.rs`).
+    pub(crate) fn for_each_new_successor(
+        &self,
+        world: &World<S>,
+        is_known: IsKnown<'_>,
+        withheld: &mut Withheld,
+        visit: &mut dyn FnMut(Option<World<S>>),
+    ) {
+        let actions = self.explored_actions(world, withheld);
+        let known = self.known_successors(world, &actions, is_known);
+        for (at, action) in actions.into_iter().enumerate() {
+            if known.get(at) == Some(&true) {
+                visit(None);
+            } else {
+                self.follow(world, action, withheld, &mut |found| visit(Some(found.next)));
+            }
+        }
+    }
+
+    /// The possible actions that no reduction leaves out.
+    fn explored_actions(&self, world: &World<S>, withheld: &mut Withheld) -> Vec<ActionOf<S>> {
         let covers = self.late_losses;
-        let mut actions = Vec::new();
+        let mut actions = Vec::with_capacity(ACTIONS_EXPECTED);
         self.add_actions(world, &mut actions, withheld, !covers, SEARCH_SCRIPTS_MAX);
         // See "Unbounded networks" in the module header: `Duplicate` covers `Deliver`.
         if covers
@@ -112,56 +142,65 @@ impl<S: Spec> Rules<S> {
         if !self.explores_crashes {
             actions.retain(|action| !matches!(action, Action::Crash(..) | Action::WrongStart(..)));
         }
-        let flushes_atomically = self.flushes_atomically();
         if let Some(silent) = world.silent_node {
             actions.retain(|action| action.node() == Some(silent));
         }
         if self.explores_crashes {
             self.add_interruptions(world, &mut actions, SEARCH_SCRIPTS_MAX);
         }
-        for action in actions {
-            if let (Action::Flush(id), Some(_)) = (&action, world.silent_node) {
-                if let Some(flushed) = self.flush_silent(world, *id) {
-                    visit(flushed);
-                }
-                continue;
+        actions
+    }
+
+    /// Calls `visit` with each successor that `action` leads to.
+    fn follow(
+        &self,
+        world: &World<S>,
+        action: ActionOf<S>,
+        withheld: &mut Withheld,
+        visit: &mut dyn FnMut(Successor<S>),
+    ) {
+        let covers = self.late_losses;
+        if let (Action::Flush(id), Some(_)) = (&action, world.silent_node) {
+            if let Some(flushed) = self.flush_silent(world, *id) {
+                visit(flushed);
             }
-            let mut acted = match self.apply_unbounded(world, &action) {
-                Ok(acted) => acted,
-                Err(Refused::Bound(bound)) => {
-                    count_withheld(withheld, bound);
-                    continue;
-                }
-                Err(Refused::Impossible) => continue,
-            };
-            if flushes_atomically {
-                acted.world.silent_node = action.node().filter(|_| is_silent::<S>(world, &acted, &action));
-                let goes_on = world.silent_node.is_some() && acted.world.silent_node.is_some();
-                if goes_on && !self.spec.sends_before_persist() && !has_lasting_effect::<S>(&action) {
-                    continue;
-                }
+            return;
+        }
+        let mut acted = match self.apply_unbounded(world, &action) {
+            Ok(acted) => acted,
+            Err(Refused::Bound(bound)) => {
+                count_withheld(withheld, bound);
+                return;
             }
-            match self.excess_in_flight(world, &action, &acted.world) {
-                0 if covers && world.covers(&acted.world) => {}
-                0 => {
-                    let next = self.canonicalize(acted.world);
-                    visit(Successor { lost: Lost::new(), action, times: 1, next });
-                }
-                over => {
-                    count_withheld(withheld, "in_flight");
-                    if covers {
-                        let merged = if self.keeps_equal_messages { &[] } else { acted.sends() };
-                        let losable = droppable_messages::<S>(world, &action, &acted.world, merged);
-                        for_each_combination(&losable, over, &mut SmallVec::new(), &mut |lost| {
-                            let mut next = acted.world.clone();
-                            for flying in lost {
-                                next.network.remove(flying.envelope());
-                            }
-                            let next = self.canonicalize(next);
-                            let lost = lost.iter().map(|flying| flying.envelope().clone()).collect();
-                            visit(Successor { lost, action: action.clone(), times: 1, next });
-                        });
-                    }
+            Err(Refused::Impossible) => return,
+        };
+        if self.flushes_atomically() {
+            acted.world.silent_node = action.node().filter(|_| is_silent::<S>(world, &acted, &action));
+            let goes_on = world.silent_node.is_some() && acted.world.silent_node.is_some();
+            if goes_on && !self.spec.sends_before_persist() && !has_lasting_effect::<S>(&action) {
+                return;
+            }
+        }
+        match self.excess_in_flight(world, &action, &acted.world) {
+            0 if covers && world.covers(&acted.world) => {}
+            0 => {
+                let next = self.canonicalize(acted.world);
+                visit(Successor { lost: Lost::new(), action, times: 1, next });
+            }
+            over => {
+                count_withheld(withheld, "in_flight");
+                if covers {
+                    let merged = if self.keeps_equal_messages { &[] } else { acted.sends() };
+                    let losable = droppable_messages::<S>(world, &action, &acted.world, merged);
+                    for_each_combination(&losable, over, &mut SmallVec::new(), &mut |lost| {
+                        let mut next = acted.world.clone();
+                        for flying in lost {
+                            next.network.remove(flying.envelope());
+                        }
+                        let next = self.canonicalize(next);
+                        let lost = lost.iter().map(|flying| flying.envelope().clone()).collect();
+                        visit(Successor { lost, action: action.clone(), times: 1, next });
+                    });
                 }
             }
         }

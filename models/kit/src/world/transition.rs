@@ -42,11 +42,13 @@ type Sends<S> = SmallVec<[Sent<S>; 2]>;
 /// A shared result, or why the action was refused.
 type Outcome<T> = Result<Arc<T>, Refused>;
 
+type Transitions = Cache<(u64, u64, u64), Result<Shared, Refused>>;
+
 /// The caches and counters of a worker.
 #[derive(Default)]
 pub(crate) struct StepCache {
     /// Each [`Transition`], by the fingerprints of the node, of the cause, and of the history.
-    transitions: Cache<(u64, u64, u64), Result<Shared, Refused>>,
+    pub(super) transitions: Transitions,
     /// Each [`CachedStep`], by the fingerprints of the node and of the cause.
     steps: Cache<(u64, u64), Result<Shared, Refused>>,
     /// The scripts of the `Start` step after a crash, by the fingerprint of the node and the crash point.
@@ -188,6 +190,28 @@ pub(super) struct Phase<S: Spec> {
 }
 
 impl<S: Spec> Transition<S> {
+    /// The transition for `cause`, if it was used recently and is not refused. `None` too after a hash collision between
+    /// causes, so that `Rules::transition` reports it.
+    pub(super) fn cached<'c>(
+        transitions: &'c Transitions,
+        before: &Frozen<S>,
+        past: &GhostState<S::History>,
+        cause: &Cause<'_, S>,
+        script: &Script,
+    ) -> Option<&'c Self> {
+        let key = (before.fingerprint(), cause.fingerprint(script), past.fingerprint());
+        let transition: &Self = transitions.peek_young(&key)?.as_ref().ok()?.downcast_ref()?;
+        transition.has_cause(cause).then_some(transition)
+    }
+
+    fn has_cause(&self, cause: &Cause<'_, S>) -> bool {
+        self.step.timer == cause.timer() && self.step.request.as_ref() == cause.request()
+    }
+
+    pub(super) fn counter_ids(&self) -> &CounterIds {
+        &self.step.counter_ids
+    }
+
     /// The node after the transition. `None` if no phase completed, for example because the step panicked.
     pub(super) fn after(&self) -> Option<&Arc<Frozen<S>>> {
         self.step.phases.last().map(|stage| &stage.after)
@@ -252,11 +276,9 @@ impl<S: Spec> Rules<S> {
                 }
                 Ok(Arc::new(passage))
             });
-            cached.map(typed::<Transition<S>>).inspect(|passage| {
-                let CachedStep { timer, request, .. } = &*passage.step;
-                interner.has_confused_causes |=
-                    *timer != cause.timer() || request.as_ref() != cause.request();
-            })
+            cached
+                .map(typed::<Transition<S>>)
+                .inspect(|passage| interner.has_confused_causes |= !passage.has_cause(cause))
         };
         if let Ok(passage) = &passed {
             tally.count(&passage.step.counter_ids);

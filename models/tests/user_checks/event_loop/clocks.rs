@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate::ledger::Output;
 use quorate::time::Time;
-use quorate_check::assert_holds;
+use quorate_check::assert_all_hold;
 use quorate_check::prelude::*;
 use quorate_check::simulate::{FaultModel, Options, Rng, Seeds, Simulated, Simulation};
 use quorate_check::spec::{Event, ensure};
@@ -164,8 +164,8 @@ fn limits() -> Limits {
 
 #[test]
 fn a_world_finds_a_lease_that_a_restart_revives() {
-    assert_holds(Recovery::EndsIt, limits());
-    assert_fails(|| assert_holds(Recovery::ReadsItsEnd, limits()), &[STAYS_EXPIRED, "n0: crash"]);
+    assert_all_hold(Recovery::EndsIt, limits());
+    assert_fails(|| assert_all_hold(Recovery::ReadsItsEnd, limits()), &[STAYS_EXPIRED, "n0: crash"]);
 }
 
 #[test]
@@ -203,6 +203,6 @@ fn a_failed_recovery_gives_its_reason() {
         (Recovery::Panics, &["`recover` panicked at ", "an unreadable end"]),
     ];
     for (spec, words) in cases {
-        assert_fails(|| assert_holds(spec, limits()), words);
+        assert_fails(|| assert_all_hold(spec, limits()), words);
     }
 }

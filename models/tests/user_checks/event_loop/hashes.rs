@@ -4,7 +4,7 @@ use std::hash::{Hash, Hasher};
 
 use quorate_check::prelude::*;
 use quorate_check::spec::Event;
-use quorate_check::{assert_holds, assert_holds_with_stateright};
+use quorate_check::{assert_all_hold, assert_all_hold_with_stateright};
 use serde::{Deserialize, Serialize};
 
 use super::assert_fails;
@@ -107,7 +107,7 @@ impl Spec for Omission {
 #[test]
 fn unequal_values_with_one_hash_fail_the_check() {
     let limits = Limits { requests: Some(1), ..Limits::faults(1, 0, 0) };
-    let engines: [fn(Omission, Limits); 2] = [assert_holds, assert_holds_with_stateright];
+    let engines: [fn(Omission, Limits); 2] = [assert_all_hold, assert_all_hold_with_stateright];
     for engine in engines {
         engine(Omission::Nothing, limits);
         for (omission, property) in [

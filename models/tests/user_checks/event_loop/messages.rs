@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate::machine::{Capabilities, Origin};
-use quorate_check::assert_holds;
+use quorate_check::assert_all_hold;
 use quorate_check::check::{Progress, Report, RunOptions};
 use quorate_check::liveness::{self, Fairness, LassoError, LeadsTo};
 use quorate_check::prelude::*;
@@ -185,7 +185,7 @@ fn checked(link: Link, in_flight: u64) -> Report {
 
 #[test]
 fn a_message_has_the_origin_with_which_it_was_sent() {
-    assert_holds(link(Habit::Plain), limits(3));
+    assert_all_hold(link(Habit::Plain), limits(3));
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn a_message_that_is_not_admitted_is_not_stepped() {
 #[test]
 fn a_panic_in_admission_is_a_violation() {
     let words = ["no step panics", "an unknown sender"];
-    assert_fails(|| assert_holds(link(Habit::PanicsInAdmission), limits(3)), &words);
+    assert_fails(|| assert_all_hold(link(Habit::PanicsInAdmission), limits(3)), &words);
 }
 
 #[test]

@@ -3,12 +3,12 @@
 use quorate_check::node::RECOVERY_RESTORES_STATE;
 use quorate_check::prelude::*;
 use quorate_check::world::Rules;
-use quorate_check::{assert_holds, assert_holds_with_stateright};
+use quorate_check::{assert_all_hold, assert_all_hold_with_stateright};
 
 use super::counter::{Counters, TRUTHFUL, requests, total};
 use super::{CLAIM, assert_unreached, assert_violates};
 
-const ENGINES: [fn(Counters, Limits); 2] = [assert_holds, assert_holds_with_stateright];
+const ENGINES: [fn(Counters, Limits); 2] = [assert_all_hold, assert_all_hold_with_stateright];
 
 #[test]
 fn a_false_claim_about_states_events_or_disks_fails() {
