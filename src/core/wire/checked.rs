@@ -37,6 +37,7 @@ pub(super) fn decode<T: Serialize + DeserializeOwned>(stored: &[u8]) -> Result<T
 
 /// The length of `encoded` without its checksum, if it has one. Size limits count this length, so that a
 /// value that fits as plain postcard also fits with a checksum.
+#[cfg(any(feature = "raft", feature = "std", all(feature = "saga", feature = "cbor")))]
 pub(crate) fn len_without_checksum(encoded: &[u8]) -> usize {
     postcard_in(encoded).map_or(encoded.len(), |body| body.len().saturating_add(1))
 }
@@ -47,6 +48,7 @@ pub(crate) fn without_checksum(encoded: &[u8]) -> Option<Vec<u8>> {
     postcard_in(encoded).map(|body| [&[super::VERSION], body].concat())
 }
 
+#[cfg(any(feature = "raft", feature = "std", all(feature = "saga", feature = "cbor")))]
 fn postcard_in(encoded: &[u8]) -> Option<&[u8]> {
     encoded.strip_prefix(&[MARK])?.get(CHECKSUM_BYTES..)
 }
