@@ -52,8 +52,8 @@
 //! A participant also persists "no" and read-only votes, although the literature does not log them. Otherwise
 //! a delayed duplicate of the prepare would look like a new transaction, and could get a different vote.
 //! Every message and notice waits until the records before it are fsynced. The exceptions claim nothing about
-//! durable state: a coordinator's refusals, rejections of invalid input, and the `Overdue` and `InDoubt`
-//! reminders.
+//! durable state: a coordinator's refusals and reports of heuristic damage, rejections of invalid input, and
+//! the `Overdue` and `InDoubt` reminders.
 //!
 //! # What the application must do
 //! If you run a [`Participant`] in an event loop of your own, these are its application's duties.
@@ -73,7 +73,8 @@
 //!    [`AlreadyFinished`](participant::Refusal::AlreadyFinished). The latter is how the query in duty 3
 //!    reports a transaction of which the participant has no record.
 //! 5. **Report `InDoubt`, `WrittenOff` and `HeuristicDamage` to an operator.** Confirm the last of these
-//!    with `Done` once it has been handled.
+//!    with `Done` once it has been handled. Each restart reports the damage again, until you send
+//!    [`Forget`](participant::Request::Forget).
 //!
 //! # Example: a transfer between two accounts
 //! ```

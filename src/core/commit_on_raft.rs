@@ -43,7 +43,7 @@ use alloc::sync::Arc;
 use core::mem::size_of;
 
 use crate::Payload;
-use crate::commit::coordinator::{Cell, Coordinator, Entry};
+use crate::commit::coordinator::{Cell, Coordinator, Entry, Notice};
 use crate::commit::{Message, Nodes, Participant, TxId};
 use crate::durable::Record;
 use crate::id::NodeId;
@@ -65,6 +65,10 @@ const RECORD_BYTES: usize = size_of::<TxId>() + 16;
 impl<W: Payload> Replicated for Coordinator<W> {
     fn fit_to_records(member: &mut Self::Config, max_bytes: usize) {
         Arc::make_mut(&mut member.config).max_record_bytes = Some(max_bytes);
+    }
+
+    fn precedes_commit(notice: &Notice) -> bool {
+        matches!(notice, Notice::HeuristicDamage { .. })
     }
 
     fn size_bytes(record: &RecordOf<Self>) -> usize {

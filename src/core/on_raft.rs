@@ -24,6 +24,10 @@
 //! the current leader can achieve. A step without records appends nothing, and waits for a [linearizable
 //! read](crate::raft::Request::Read) instead. Raft's own effects are not delayed.
 //!
+//! The one exception is a commit coordinator's report of heuristic damage. It only passes on what a
+//! participant has said, so it is true even at a deposed leader. If it waited, the leader could be lost after
+//! its followers had stored the end of the transaction, and no successor would report the damage.
+//!
 //! [`docs/learn/decisions.md`]: ../../quorate/manual/decisions/index.html
 //!
 //! # What is durable
@@ -141,6 +145,14 @@ pub trait Replicated:
     fn adds_work(request: &Self::Request) -> bool {
         let _ = request;
         true
+    }
+
+    /// Whether `notice` leaves immediately, ahead of the records of its step. This is only for a notice that
+    /// is true even if this replica is deposed and those records never commit.
+    #[doc(hidden)]
+    fn precedes_commit(notice: &Self::Notice) -> bool {
+        let _ = notice;
+        false
     }
 
     /// The highest level of this release, for rolling upgrades. Raise it when the machine writes records that its earlier

@@ -229,7 +229,7 @@ impl<W: Work> ResourceServer<W> {
     }
 
     /// [Forgets](participant::Request::Forget) a heuristic decision that is carried out: its damage is corrected, or no
-    /// node is left that knows the outcome.
+    /// node is left that knows the outcome. Until then, each restart of this node reports the damage again.
     pub fn forget(&self, tx: TxId) -> Reply<()> {
         self.node.submit(Waiter::Operator, |id| Request::Operator(id, participant::Request::Forget { tx }))
     }

@@ -34,7 +34,7 @@
 //! - **A message is duplicated.** The service repeats its first reply. The application is notified once between
 //!   restarts.
 //! - **A confirmation arrives for an expired reservation.** It is acknowledged, and both sides are notified of the
-//!   damage until it is resolved.
+//!   damage, again after each restart of the service until an operator [forgets](service::Request::Forget) it.
 //! - **A try times out at its service while the application may be reserving.** The service refuses only after the
 //!   application has released the reservation.
 //! - **A service crashes in the middle of a try.** The try was durable before the application received it. After the
@@ -67,8 +67,8 @@
 //! - A service persists a try before its application receives it, the result of the try before it replies,
 //!   and the completion of a confirm or cancel before it acknowledges.
 //!
-//! Only the coordinator's refusals and its `Overdue` and `Stuck` reminders, and rejections of invalid input,
-//! do not wait for an fsync.
+//! Only the coordinator's refusals, its reports of damage and its `Overdue` and `Stuck` reminders, and
+//! rejections of invalid input, do not wait for an fsync.
 //!
 //! # What an application must do
 //! A service's application must identify transactions by their [id](crate::commit::TxId), and carry out a

@@ -47,7 +47,8 @@ use alloc::vec::Vec;
 use core::marker::PhantomData;
 use core::time::Duration;
 
-use crate::commit::hosted::{self, Owner, Slot, Stored, Work};
+use crate::commit::coordinator::Notice::HeuristicDamage;
+use crate::commit::hosted::{self, Event, Owner, Slot, Stored, Work};
 use crate::durable::{DurableState, Recover, RecoverError};
 use crate::id::{LogId, NodeId};
 use crate::machine::{
@@ -196,8 +197,9 @@ impl<W: Work> Replica<W> {
 
     /// Steps Raft and the host, and queues their notices for `settle`.
     ///
-    /// The host's notices come from committed steps, so the dispatcher may handle them without waiting for
-    /// our own fsync. The resource calls that result are emitted with `cx.notify`, so they still wait for it.
+    /// The queued notices of the host come from committed steps, so the dispatcher may handle them without
+    /// waiting for our own fsync. The resource calls that result are emitted with `cx.notify`, so they still
+    /// wait for it.
     fn step_group<C: Context<Self>>(&mut self, input: InputOf<Group>, cx: &mut C) {
         self.group.set_yielded(self.yielding.has_yielded(cx.now()));
         let notices = &mut self.notices;
@@ -215,6 +217,22 @@ impl<W: Work> Replica<W> {
             }
             Effect::SetTimer { timer, after } => cx.set_timer(Timer::Group(timer), after),
             Effect::CancelTimer(timer) => cx.cancel_timer(Timer::Group(timer)),
+            // Report damage here and not in `settle`, where the report would wait for our own fsync while
+            // the followers may already store the end of the transaction. `notify_immediate` is safe: the
+            // report only passes on what a remote resource has stored on its own disk.
+            Effect::Notify {
+                notice:
+                    on_raft::Notice::Inner(hosted::Notice::Coordinator(HeuristicDamage {
+                        tx,
+                        participant,
+                        heuristic_outcome,
+                    })),
+                ..
+            } => cx.notify_immediate(Notice::Report(Event::HeuristicDamage {
+                tx,
+                participant,
+                heuristic_outcome,
+            })),
             Effect::Notify { notice, .. } => notices.push_back(notice),
             Effect::Load { log, from, upto } => cx.emit(Effect::Load { log, from, upto }),
         };

@@ -53,7 +53,8 @@ pub enum Timer<T> {
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 #[non_exhaustive]
 pub enum Notice<R, N> {
-    /// A notice of the machine. The step that emitted it is committed.
+    /// A notice of the machine. The step that emitted it is committed, unless it is a commit coordinator's
+    /// report of heuristic damage: see [the module](super#which-effects-wait-for-a-commit).
     Inner(N),
     /// The request was refused and changed nothing: this replica is not the leader, or has not recovered the machine
     /// yet. Ask `leader`; if it is `None`, try again later.

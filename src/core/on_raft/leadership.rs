@@ -189,8 +189,13 @@ impl<M: Replicated, C: Context<super::OnRaft<M>> + ?Sized> Context<M> for Machin
             }
             Effect::SetTimer { timer, after } => self.cx.set_timer(Timer::Inner(timer), after),
             Effect::CancelTimer(timer) => self.cx.cancel_timer(Timer::Inner(timer)),
-            // Hold back all outputs, even those marked immediate. We may have been deposed without knowing
-            // it, and must then not send anything.
+            // `notify_immediate` is safe: such a notice depends neither on our leadership nor on any record.
+            // We emit it before the step's records are proposed, so it also leaves before they are sent.
+            Effect::Notify { notice, .. } if M::precedes_commit(&notice) => {
+                self.cx.notify_immediate(super::Notice::Inner(notice));
+            }
+            // Hold back all other outputs, even those marked immediate. We may have been deposed without
+            // knowing it, and must then not send anything.
             Effect::Send { to, message, .. } if to == self.machine_id => {
                 self.outputs.push(Output::Loopback(message));
             }

@@ -2,8 +2,10 @@
 
 use quorate::commit::coordinator;
 use quorate::commit::participant::{Notice, Phase, Refusal, Request};
-use quorate::commit::{Mode, Outcome, Rejection};
+use quorate::commit::{Mode, Outcome, Rejection, Vote};
+use quorate::either::Either;
 use quorate::either::Notice::{Left, Right};
+use quorate::id::RequestId;
 
 use crate::bench::{Bench, C, Work, n, tx};
 
@@ -55,7 +57,7 @@ fn damage_is_reported_to_operator_and_coordinator() {
 }
 
 #[test]
-fn damage_is_reported_until_it_is_acknowledged() {
+fn damage_is_reported_until_it_is_forgotten() {
     let mut bench = in_doubt();
     bench.ask(n(2), resolve(Outcome::Abort));
     bench.application(n(2)).carries_out = false;
@@ -65,7 +67,67 @@ fn damage_is_reported_until_it_is_acknowledged() {
     assert_eq!(damage(&bench).len(), 2);
     bench.ask(n(2), Request::Done { tx: tx(1) });
     bench.restart(n(2));
-    assert_eq!(damage(&bench).len(), 2);
+    assert_eq!(damage(&bench).len(), 3);
+    // The application confirms each report. That is neither refused nor written again.
+    bench.take_notices(n(2));
+    let written = bench.node(n(2)).records_written;
+    bench.ask(n(2), Request::Done { tx: tx(1) });
+    assert_eq!(bench.take_notices(n(2)), []);
+    assert_eq!(bench.node(n(2)).records_written, written);
+    bench.ask(n(2), Request::Forget { tx: tx(1) });
+    bench.intercept(C);
+    bench.restart(n(2));
+    assert_eq!(damage(&bench).len(), 3);
+    assert_eq!(bench.intercept(C), []);
+}
+
+#[test]
+fn a_participant_reports_damage_whose_notice_a_crash_lost() {
+    for kept in [1, 2] {
+        // An operator commits at n2, but the coordinator aborts. It presumes aborts, so it never asks n2 again.
+        let mut bench = Bench::new(2);
+        bench.votes(n(3), Vote::No);
+        bench.application(n(2)).carries_out = false;
+        bench.begin(Mode::PresumedAbort).expect("accepted");
+        bench.deliver_round();
+        bench.deliver_round();
+        bench.ask(n(2), resolve(Outcome::Commit));
+        // The abort arrives just before the application confirms the commit, and one fsync covers both.
+        bench.node_mut(n(2)).disk_works = false;
+        bench.deliver_all();
+        bench.ask(n(2), Request::Done { tx: tx(1) });
+        bench.crash(n(2), kept);
+        assert_eq!(damage(&bench), []);
+
+        bench.node_mut(n(2)).disk_works = true;
+        bench.restart(n(2));
+        bench.deliver_all();
+        let heuristic_outcome = Outcome::Commit;
+        let here = Notice::HeuristicDamage { tx: tx(1), heuristic_outcome, outcome: Outcome::Abort };
+        assert_eq!(damage(&bench), [here], "{kept} records kept");
+        let there = coordinator::Notice::HeuristicDamage { tx: tx(1), participant: n(2), heuristic_outcome };
+        assert!(bench.node(C).notices().contains(&Left(there)), "{kept} records kept");
+    }
+}
+
+#[test]
+fn a_coordinator_reports_damage_before_the_end_is_durable() {
+    let mut bench = in_doubt();
+    bench.ask(n(2), resolve(Outcome::Abort));
+    bench.resend();
+    bench.deliver_round();
+    // The acknowledgements arrive while the first record of another transaction is being written.
+    bench.node_mut(C).disk_works = false;
+    let branches = vec![(n(2), 9), (n(3), 9)];
+    let begin = coordinator::Request::Begin { id: RequestId(9), mode: Mode::PresumedCommit, branches };
+    bench.request(C, Either::Left(begin));
+    bench.deliver_all();
+    bench.crash(C, 2);
+    bench.restart(C);
+    assert_eq!(bench.coordinator().phase(tx(1)), None);
+    let heuristic_outcome = Outcome::Abort;
+    let told = coordinator::Notice::HeuristicDamage { tx: tx(1), participant: n(2), heuristic_outcome };
+    assert!(bench.node(C).notices().contains(&Left(told)));
 }
 
 #[test]
@@ -205,6 +267,7 @@ fn damage_outlives_tombstones_until_the_coordinator_asks() {
         assert_eq!(bench.phase(n(2), tx(3)), Some(Phase::Forgotten), "the oldest tombstones are dropped");
         if crashes {
             bench.restart(n(2));
+            bench.intercept(C);
         }
         bench.resend();
         bench.deliver_all();

@@ -2,6 +2,7 @@
 #![allow(unreachable_pub, reason = "a test binary has no public")]
 
 mod bench;
+mod damage;
 mod failures;
 #[cfg(feature = "saga")]
 mod gateway;

@@ -143,7 +143,9 @@ pub enum Notice {
         participant: NodeId,
     },
     /// Heuristic damage: a participant did not carry out the outcome, because of an operator's decision or an expired
-    /// reservation. Repeated each time the participant reports it.
+    /// reservation. Repeated each time the participant reports it, which it also does after each of its
+    /// restarts until an operator there [forgets](crate::commit::participant::Request::Forget) the damage. The
+    /// transaction may be forgotten here by then.
     HeuristicDamage {
         /// The transaction.
         tx: TxId,

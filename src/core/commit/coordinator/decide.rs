@@ -105,10 +105,11 @@ impl<W: Payload> Coordinator<W> {
         cx: &mut impl Context<Self>,
     ) {
         if let Some(heuristic_outcome) = heuristic_outcome {
-            // Report the damage before we write the `Finished` record below. In the other order, the notice
-            // would wait for that record, and a crash could leave the transaction forgotten and the damage
-            // unreported.
-            cx.notify(Notice::HeuristicDamage { tx, participant: from, heuristic_outcome });
+            // The notice must leave before the `Finished` record is written, because we then never ask this
+            // participant again. If it waited for an earlier record, one fsync could cover both records, and
+            // a crash could then lose the notice. `notify_immediate` is safe: the participant reports only
+            // damage that is durable on its own disk, and the notice claims nothing about ours.
+            cx.notify_immediate(Notice::HeuristicDamage { tx, participant: from, heuristic_outcome });
         }
         let Some(at) = self.position(tx.number) else { return };
         let Some(transaction) = self.transactions.get_mut(at) else { return };

@@ -188,7 +188,8 @@ impl<W: Work> Dispatcher<W> {
         }
     }
 
-    /// Handles a notice of the host. The records that precede it must already be durable.
+    /// Handles a notice of the host. The records that precede it must already be durable, unless the host
+    /// has marked it as immediate.
     pub fn on_notice(&mut self, notice: Notice<W>, now: Time, out: &mut Vec<Action<W>>) {
         // Only check for the end of a shutdown after these notices, which come last in a step of the host.
         // Before them, `self.unfinished` may not yet count a transaction that has just begun.

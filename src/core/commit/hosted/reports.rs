@@ -238,7 +238,8 @@ pub enum Event {
     /// A served resource is in doubt, and the coordinator has written it off. Repeated.
     #[non_exhaustive]
     WrittenOff { tx: TxId },
-    /// An operator's decision at `participant` contradicts the outcome.
+    /// An operator's decision at `participant` contradicts the outcome. That node and the coordinator report
+    /// it again each time that node restarts, until you call `ResourceServer::forget` there.
     #[non_exhaustive]
     HeuristicDamage { tx: TxId, participant: NodeId, heuristic_outcome: Outcome },
     /// A message was dropped that no correct peer sends. The exception is [`Rejection::TooLate`]: more than `max_tombstones` later

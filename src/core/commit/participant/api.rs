@@ -61,9 +61,11 @@ pub enum Request {
     },
     /// An operator's decision no longer needs to be reported (X/Open XA, `xa_forget`).
     ///
-    /// Until this request, damage is remembered even after [`Done`](Self::Done), so that the coordinator learns of it
-    /// however often it asks. A transaction that is [resolved](Self::Resolve) and [`Done`](Self::Done) waits for its
-    /// outcome, forever if no node is left that knows it. After this request, the operator's decision counts as the
+    /// Until this request, damage is remembered even after [`Done`](Self::Done). It is reported after each
+    /// restart, and to the coordinator however often it asks.
+    ///
+    /// A transaction that is [resolved](Self::Resolve) and [`Done`](Self::Done) waits for its outcome,
+    /// forever if no node is left that knows it. After this request, the operator's decision counts as the
     /// outcome; a different one that still arrives is [rejected](Notice::Rejected).
     ///
     /// [`Notice::Refused`] if there is no operator's decision, or it is not [`Done`](Self::Done).
@@ -126,8 +128,9 @@ pub enum Notice<W> {
         /// The transaction.
         tx: TxId,
     },
-    /// Heuristic damage: the outcome contradicts an operator's decision. Repeated until it is
-    /// [`Done`](Request::Done).
+    /// Heuristic damage: the outcome contradicts an operator's decision. Confirm it with
+    /// [`Done`](Request::Done). Delivered at least once: repeated after each restart, until an operator sends
+    /// [`Request::Forget`].
     HeuristicDamage {
         /// The transaction.
         tx: TxId,

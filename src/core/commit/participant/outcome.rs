@@ -209,6 +209,8 @@ impl<W: Payload> Participant<W> {
                 let state = State::Prepared { request: request.clone(), heuristic, doubt: *doubt };
                 self.persist_state(tx, state, cx);
             }
+            // The application confirms a report of damage that we repeated after a restart.
+            Some(State::Finished { heuristic_outcome: Some(_), .. }) => {}
             _ => return Err((tx, Refusal::NotDecided)),
         }
         Ok(())

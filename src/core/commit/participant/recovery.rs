@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use super::table::{Branch, Doubt, Heuristic, Lookup, Origin, PrepareRequest, State};
-use super::{Journal, Participant, Timer};
+use super::{Journal, Notice, Participant, Timer};
 use crate::Payload;
 use crate::commit::config::Member;
 use crate::commit::ids::{Mode, Nodes, Outcome, TxId};
@@ -159,7 +159,7 @@ fn state<W>(entry: Entry<W>) -> State<W> {
 
 impl<W: Payload> Participant<W> {
     /// Runs after recovery. Redelivers the unconfirmed commit and abort instructions in their original order,
-    /// and asks for the outcome of the transactions that are in doubt.
+    /// asks for the outcome of the transactions that are in doubt, and reports all stored heuristic damage.
     pub(super) fn start(&mut self, cx: &mut impl Context<Self>) {
         // We may have crashed after writing a tombstone, but before raising the low watermark. In that case
         // there are more than `max_tombstones` of them.
@@ -185,9 +185,31 @@ impl<W: Payload> Participant<W> {
                 self.notify_outcome(tx, cx);
             }
         }
+        self.report_stored_damage(cx);
         self.abort_interrupted(cx);
         if self.inquiry_timer_set {
             cx.set_timer(Timer::Inquiry, self.config.resend_interval);
+        }
+    }
+
+    /// Reports the heuristic damage that no operator has forgotten yet, because the crash may have lost the
+    /// first report.
+    ///
+    /// A `Finished` record does not prove that the application knows of the damage. Its `Done` may have
+    /// confirmed only the operator's decision, while the notice of the damage still waited for an fsync. The
+    /// same holds for the acknowledgement, and a coordinator that presumes the outcome never asks for it.
+    fn report_stored_damage(&self, cx: &mut impl Context<Self>) {
+        for (tx, branch) in self.table.branches() {
+            let heuristic_outcome = match branch.state {
+                State::Finished { outcome: Some(outcome), heuristic_outcome: Some(heuristic_outcome) } => {
+                    cx.notify(Notice::HeuristicDamage { tx, heuristic_outcome, outcome });
+                    heuristic_outcome
+                }
+                // `start` has already notified the application, along with the unconfirmed instruction.
+                State::Decided { heuristic_outcome: Some(heuristic_outcome), .. } => heuristic_outcome,
+                _ => continue,
+            };
+            cx.send(tx.coordinator, Message::Acknowledge { tx, heuristic_outcome: Some(heuristic_outcome) });
         }
     }
 

@@ -6,7 +6,7 @@
 //! **A *low watermark* replaces the oldest tombstones.** Each coordinator numbers its transactions in
 //! ascending order, so we can drop old tombstones and keep only the highest dropped number. We never vote on
 //! an unknown transaction at or below that number. A tombstone with heuristic damage is kept until an
-//! operator forgets it, because the coordinator may not have heard of the damage yet.
+//! operator forgets it, because the application or the coordinator may not have heard of the damage yet.
 //!
 //! **An announced transaction is exempt from the low watermark**, because its prepare may legitimately come
 //! late (see `coordinator/turns.rs`). This is safe because the transaction was unknown and above the

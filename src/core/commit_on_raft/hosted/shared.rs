@@ -4,7 +4,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::{HostedConfig, Packed};
-use crate::commit::hosted::{AdapterCell, Catalog, Host, Request, Stored};
+use crate::commit::hosted::{AdapterCell, Catalog, Host, Notice, Request, Stored};
 use crate::commit::{Coordinator, coordinator, participant};
 use crate::durable::{DurableState, Image, Recover, RecoverError};
 use crate::id::{CellId, LogId};
@@ -91,6 +91,10 @@ impl Replicated for SharedHost {
     fn size_bytes(record: &RecordOf<Self>) -> usize {
         // Work is already plain bytes here, so encoding cannot fail.
         crate::wire::encoded_bytes(record)
+    }
+
+    fn precedes_commit(notice: &Self::Notice) -> bool {
+        matches!(notice, Notice::Coordinator(notice) if Coordinator::<Packed>::precedes_commit(notice))
     }
 
     fn adds_work(request: &Self::Request) -> bool {

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use quorate::commit::paxos::acceptor::{Cell, Entry, FINISHED, FinishedTransactions, Phase};
-use quorate::commit::paxos::leader::Timer;
+use quorate::commit::paxos::leader::{self, Timer};
 use quorate::commit::paxos::{Accepted, Acceptor, Ballot, Config, Leader, Member, Message, ResourceManager};
-use quorate::commit::{JOURNAL, Outcome, Vote, coordinator};
+use quorate::commit::{JOURNAL, Outcome, Vote, coordinator, participant};
 use quorate::durable::{IDENTITY, Identity, Image, Record, Recover, RecoverError};
+use quorate::either::Notice::Left;
 use quorate::id::{ClusterId, NodeId};
 
 use crate::bench::{A, Bench, L1, L2, R, Work, tx};
@@ -220,4 +221,29 @@ fn recovery_in_the_wrong_role_is_refused() {
     }]);
     let found = Err(RecoverError::Foreign { found: Identity { cluster: ClusterId(8), node: L1 } });
     assert_eq!(Leader::<Work>::recover(member(L1), &foreign, 0).map(|_| ()), found);
+}
+
+#[test]
+fn a_manager_reports_damage_whose_notice_a_crash_lost() {
+    let mut bench = Bench::new(2);
+    bench.application(R[0]).carries_out = false;
+    let tx = bench.begin(L1);
+    bench.deliver_round();
+    bench.ask(R[0], participant::Request::Resolve { tx, outcome: Outcome::Abort });
+    // The commit arrives just before the application confirms the abort, and one fsync covers both.
+    bench.node_mut(R[0]).disk_works = false;
+    bench.deliver_all();
+    bench.ask(R[0], participant::Request::Done { tx });
+    bench.crash(R[0], 2);
+    let heuristic_outcome = Outcome::Abort;
+    let damage = participant::Notice::HeuristicDamage { tx, heuristic_outcome, outcome: Outcome::Commit };
+    let damage = Left(Left(damage));
+    assert!(!bench.node(R[0]).notices().contains(&damage));
+
+    bench.node_mut(R[0]).disk_works = true;
+    bench.restart(R[0]);
+    bench.deliver_all();
+    assert!(bench.node(R[0]).notices().contains(&damage));
+    let at_leader = leader::Notice::HeuristicDamage { tx, participant: R[0], heuristic_outcome };
+    assert!(bench.leader_notified(L1, &at_leader));
 }

@@ -9,7 +9,7 @@ use quorate::commit::tcc::service::{Notice, Request, Timer};
 use quorate::commit::tcc::{Config, Message};
 use quorate::either::Either;
 use quorate::either::Notice::{Left, Right};
-use quorate::id::ClusterId;
+use quorate::id::{ClusterId, RequestId};
 use quorate::time::Delay;
 
 use crate::application::Reservation;
@@ -75,6 +75,48 @@ fn a_confirmation_after_the_lapse_is_reported_as_damage() {
     assert!(bench.service_notified(n(3), &told), "repeated until acknowledged");
     bench.ask(n(3), Request::Done { tx: tx(1) });
     assert_eq!(bench.service(n(3)).in_flight(), 0);
+}
+
+#[test]
+fn the_coordinator_reports_damage_before_the_end_is_durable() {
+    let mut bench = lapsed();
+    bench.deliver_round();
+    bench.deliver_round();
+    // The replies arrive while the first record of another transaction is being written.
+    bench.node_mut(C).disk_works = false;
+    let begin = coordinator::Request::Begin { id: RequestId(9), branches: vec![(n(2), 9)] };
+    bench.request(C, Either::Left(begin));
+    bench.deliver_all();
+    bench.crash(C, 2);
+    bench.restart(C);
+    assert_eq!(bench.coordinator().phase(tx(1)), None);
+    let heuristic_outcome = Outcome::Abort;
+    let damage = coordinator::Notice::HeuristicDamage { tx: tx(1), participant: n(3), heuristic_outcome };
+    assert!(bench.coordinator_notified(&damage));
+}
+
+#[test]
+fn a_service_reports_damage_whose_notice_a_crash_lost() {
+    let mut bench = lapsing();
+    bench.application(n(3)).answers = false;
+    bench.begin();
+    bench.deliver_round();
+    bench.expire(n(3), Timer::Expiry);
+    // The confirmation arrives just before the application confirms the release, and one fsync covers both.
+    bench.node_mut(n(3)).disk_works = false;
+    bench.deliver_all();
+    bench.ask(n(3), Request::Done { tx: tx(1) });
+    bench.crash(n(3), 2);
+    let damage =
+        Notice::HeuristicDamage { tx: tx(1), heuristic_outcome: Outcome::Abort, outcome: Outcome::Commit };
+    assert!(!bench.service_notified(n(3), &damage));
+
+    bench.node_mut(n(3)).disk_works = true;
+    bench.restart(n(3));
+    assert!(bench.service_notified(n(3), &damage));
+    bench.ask(n(3), Request::Forget { tx: tx(1) });
+    bench.restart(n(3));
+    assert!(!bench.service_notified(n(3), &damage));
 }
 
 #[test]

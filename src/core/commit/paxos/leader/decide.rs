@@ -49,6 +49,8 @@ impl<W: Payload> Leader<W> {
         cx: &mut impl Context<Self>,
     ) {
         if let Some(heuristic_outcome) = heuristic_outcome {
+            // We persist no transactions, so only the `Forget` messages below end the repetition of this
+            // report. They leave after the notice, so a crash that loses the notice loses them too.
             cx.notify(Notice::HeuristicDamage { tx, participant: from, heuristic_outcome });
         }
         let Some(transaction) = self.transaction_mut(tx) else { return };

@@ -138,8 +138,10 @@ pub enum Notice<W> {
         /// The number of failures.
         attempts: u16,
     },
-    /// Heuristic damage: the transaction was confirmed after its reservation here had expired or was released. Repeated
-    /// until it is resolved, and [`Done`](Request::Done) states that.
+    /// Heuristic damage: the transaction was confirmed after its reservation here had expired or was released.
+    /// Answer with [`Done`](Request::Done) once it is resolved. Delivered at least once: repeated after each
+    /// restart, until an operator sends [`Request::Forget`]. A restart also reports an instruction that was
+    /// [abandoned](Request::Abandon) in this way.
     HeuristicDamage {
         /// The transaction.
         tx: TxId,
