@@ -16,6 +16,7 @@ mod records;
 mod replicas;
 mod reports;
 mod specs;
+mod upgrades;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

@@ -139,12 +139,12 @@ pub mod release2 {
     use quorate::prelude::*;
     use serde::{Deserialize, Serialize};
 
-    #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+    #[derive(Clone, Debug, Default, Hash, Serialize, Deserialize)]
     pub struct Shop {
         pub free: u32,
     }
 
-    #[derive(Clone, Debug, Serialize, Deserialize)]
+    #[derive(Clone, Debug, Hash, Serialize, Deserialize)]
     pub enum Command {
         Offer {
             seats: u32,

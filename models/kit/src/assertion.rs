@@ -144,7 +144,7 @@ pub(crate) fn trace_text(violation: &Violation, drawing: Option<Result<Drawing, 
 }
 
 /// `line` without its middle, if it is too long to read.
-fn shortened(line: &str) -> String {
+pub(crate) fn shortened(line: &str) -> String {
     let characters = line.chars().count();
     if characters <= LINE_CHARACTERS_MAX {
         return line.to_owned();

@@ -23,6 +23,7 @@
 // |---|---|
 // | `model.rs`, `scope.rs` | what a user supplies |
 // | `commands.rs`, `queries.rs` | the model of a list of commands; the answers of its replicas |
+// | `upgrade.rs` | two releases of a state machine in one cluster |
 // | `determinism.rs` | repeats transitions, and compares their results |
 // | `erased.rs`, `typed.rs` | values of any type, and the only generic code |
 // | `system.rs`, `log.rs` | a world: calls in flight and clocks; the state, its snapshots and backups |
@@ -42,6 +43,7 @@ mod simulation;
 mod spec;
 mod system;
 mod typed;
+mod upgrade;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -56,12 +58,12 @@ use crate::simulate::Rng;
 use crate::world::Rules;
 
 pub use crate::encoding_properties::{SNAPSHOTS_PRESERVE_BEHAVIOUR, VALUES_READ_BACK};
-use commands::Commands;
 pub use erased::Value;
 pub use model::{Client, Entry, Model, Property, Reply, View};
 pub use scope::Scope;
 use spec::{LIMITS, ModelSpec};
 use typed::{Definition, define, sample};
+pub use upgrade::assert_upgrade_holds;
 
 /// Property of simulations: all replicas compute the same responses, pages, deadlines and digests.
 pub const REPLICAS_AGREE: &str = "replicas agree, and none halts";
@@ -84,58 +86,39 @@ pub fn check<M: Model>(model: M, scope: Scope) -> Report {
     explore_all(&ModelSpec::world(define(model, scope)), builtin_search).summarised()
 }
 
-/// Checks a state machine without a model of its clients: determinism, snapshots, and the encodings of commands and responses.
+/// Checks a state machine without a model of its clients: determinism, snapshots, caches, and the encodings of commands
+/// and responses. In a test, call [`assert_commands_and_queries_hold`], which also draws a violation.
 ///
 /// It applies each prefix of `commands` to `empty`, followed by any two commands of the list. A snapshot may be restored between any
 /// two of them, and a second of log time may pass. After each command, copies of the state also advance to their next three
-/// deadlines. The restored state must have the hash of the original, so leave caches out of
-/// `Hash`. It runs no query. In a test, call [`assert_commands_and_queries_hold`], which does, and also draws a violation.
+/// deadlines. The restored state must have the hash of the original, so leave caches out of `Hash`.
 ///
-/// It runs at the `VERSION` of the state machine. It fails if `version_of` a command exceeds `VERSION`, because no cluster would apply
-/// that command.
+/// A replica that has restored a snapshot must also answer each of `queries` as the original does: right after the
+/// restoration, after the next command, and at the next three deadlines. That covers the fields that `Hash` omits, such as a
+/// cache or an index. It does not check whether an answer is right: that needs a [`Model`].
+///
+/// It runs at the `VERSION` of the state machine; [`assert_upgrade_holds`] checks the earlier ones. It fails if `version_of` a
+/// command exceeds `VERSION`, because no cluster would apply that command. It also fails if no command changes the state, or if
+/// no command changes an answer, unless `Answer` is `()`.
 #[must_use]
-pub fn check_commands<S>(empty: S, commands: impl IntoIterator<Item = S::Command>) -> Report
+pub fn check_commands<S>(
+    empty: S,
+    commands: impl IntoIterator<Item = S::Command>,
+    queries: impl IntoIterator<Item = S::Query>,
+) -> Report
 where
     S: StateMachine<Command: Value, Response: Value, Query: Value, Answer: Value> + Value,
 {
-    check(Commands::new(empty, commands.into_iter().collect()), commands::scope())
+    let definition = commands::definition(empty, Vec::from_iter(commands), Vec::from_iter(queries));
+    explore_all(&ModelSpec::world(definition), builtin_search).summarised()
 }
 
-/// Fails a test unless [`check_commands`] holds. It runs no query, so it misses a cache that `restore` does not rebuild:
-/// [`assert_commands_and_queries_hold`] finds that.
+/// Fails a test unless [`check_commands`] holds.
 ///
 /// # Panics
-/// If a property is violated, or no command changes the state. For a violation, the message has a shortest trace in words, the state at its
-/// end, and the path of a drawing in the temporary directory.
-#[track_caller]
-pub fn assert_commands_hold<S>(empty: S, commands: impl IntoIterator<Item = S::Command>)
-where
-    S: StateMachine<Command: Value, Response: Value, Query: Value, Answer: Value> + Value,
-{
-    let model = Commands::new(empty, commands.into_iter().collect());
-    assert_model(define(model, commands::scope()), builtin_search);
-}
-
-/// As [`assert_commands_hold`], with [`stateright`] as the engine.
-///
-/// # Panics
-/// As [`assert_commands_hold`].
-#[track_caller]
-pub fn assert_commands_hold_with_stateright<S>(empty: S, commands: impl IntoIterator<Item = S::Command>)
-where
-    S: StateMachine<Command: Value, Response: Value, Query: Value, Answer: Value> + Value,
-{
-    let model = Commands::new(empty, commands.into_iter().collect());
-    assert_model(define(model, commands::scope()), stateright_search);
-}
-
-/// As [`assert_commands_hold`], and a replica that has restored a snapshot must answer each of `queries` as the original does.
-///
-/// The answers are compared right after the restoration, after the next command, and at the next three deadlines. That covers the
-/// fields that `Hash` omits, such as a cache or an index. It does not judge whether an answer is right: that needs a [`Model`].
-///
-/// # Panics
-/// As [`assert_commands_hold`], and if no command changes an answer. If answers differ, the message has the query and both answers.
+/// If a property is violated, or no command changes the state or an answer. For a violation, the message has a shortest trace in
+/// words, the state at its end, and the path of a drawing in the temporary directory. If answers differ, it has the query and
+/// both answers.
 #[track_caller]
 pub fn assert_commands_and_queries_hold<S>(
     empty: S,
@@ -144,8 +127,8 @@ pub fn assert_commands_and_queries_hold<S>(
 ) where
     S: StateMachine<Command: Value, Response: Value, Query: Value, Answer: Value> + Value,
 {
-    let model = Commands::new(empty, commands.into_iter().collect());
-    assert_model(model.with_queries(queries.into_iter().collect()), builtin_search);
+    let definition = commands::definition(empty, Vec::from_iter(commands), Vec::from_iter(queries));
+    assert_model(definition, builtin_search);
 }
 
 /// As [`assert_commands_and_queries_hold`], with [`stateright`] as the engine.
@@ -160,8 +143,8 @@ pub fn assert_commands_and_queries_hold_with_stateright<S>(
 ) where
     S: StateMachine<Command: Value, Response: Value, Query: Value, Answer: Value> + Value,
 {
-    let model = Commands::new(empty, commands.into_iter().collect());
-    assert_model(model.with_queries(queries.into_iter().collect()), stateright_search);
+    let definition = commands::definition(empty, Vec::from_iter(commands), Vec::from_iter(queries));
+    assert_model(definition, stateright_search);
 }
 
 #[track_caller]

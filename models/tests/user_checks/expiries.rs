@@ -132,7 +132,7 @@ impl StateMachine for Holds {
 
 #[test]
 fn correct_expiries_hold() {
-    check_commands(Holds::new(None), SEATS).assert_holds();
+    check_commands(Holds::new(None), SEATS, []).assert_holds();
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn mistakes_outside_of_apply_are_found() {
         (Bug::LostArgument, SNAPSHOTS_PRESERVE_BEHAVIOUR),
         (Bug::LostExpiry, "a snapshot restores the state after the next deadlines"),
     ] {
-        let report = check_commands(Holds::new(Some(bug)), SEATS);
+        let report = check_commands(Holds::new(Some(bug)), SEATS, []);
         let violation = report.violation.unwrap_or_else(|| panic!("{bug:?} holds"));
         assert!(violation.property.contains(property), "{bug:?}: {violation:?}");
     }
@@ -154,7 +154,7 @@ fn mistakes_outside_of_apply_are_found() {
 #[test]
 fn a_mistake_at_the_third_deadline_is_found() {
     let violation =
-        check_commands(Holds::new(Some(Bug::ClockInThirdExpiry)), SEATS).violation.expect("a violation");
+        check_commands(Holds::new(Some(Bug::ClockInThirdExpiry)), SEATS, []).violation.expect("a violation");
     assert!(violation.property.contains("at the next deadlines"), "{violation:?}");
 }
 
@@ -162,7 +162,7 @@ fn a_mistake_at_the_third_deadline_is_found() {
 fn a_clock_that_counts_seconds_is_found_outside_of_apply() {
     for bug in [Bug::SecondsInExpiry, Bug::SecondsInThirdExpiry, Bug::SecondsInDigest] {
         // The property depends on the moment at which the second changes.
-        let report = check_commands(Holds::new(Some(bug)), [1]);
+        let report = check_commands(Holds::new(Some(bug)), [1], []);
         assert!(!report.holds(), "{bug:?} holds");
     }
 }
@@ -170,5 +170,5 @@ fn a_clock_that_counts_seconds_is_found_outside_of_apply() {
 #[test]
 #[should_panic(expected = "NEVER REACHED: a command changes the state")]
 fn a_list_that_changes_nothing_fails() {
-    check_commands(Holds::new(Some(Bug::RefusesAll)), SEATS).assert_holds();
+    check_commands(Holds::new(Some(Bug::RefusesAll)), SEATS, []).assert_holds();
 }

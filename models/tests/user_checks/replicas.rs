@@ -11,8 +11,8 @@ use quorate::raft::Index;
 use quorate::replicated::StateMachine;
 use quorate_check::check::Report;
 use quorate_check::state_machine::{
-    DETERMINISTIC, SNAPSHOTS_PRESERVE_BEHAVIOUR, VALUES_READ_BACK, assert_commands_hold,
-    assert_commands_hold_with_stateright, check_commands,
+    DETERMINISTIC, SNAPSHOTS_PRESERVE_BEHAVIOUR, VALUES_READ_BACK, assert_commands_and_queries_hold,
+    assert_commands_and_queries_hold_with_stateright, check_commands,
 };
 use serde::{Deserialize, Serialize};
 
@@ -96,13 +96,13 @@ impl StateMachine for Raffle {
 const COMMANDS: [Command; 3] = [Command::Enter(1), Command::Enter(2), Command::Draw];
 
 fn checked(bug: Bug) -> Report {
-    check_commands(Raffle { bug, ..Raffle::default() }, COMMANDS)
+    check_commands(Raffle { bug, ..Raffle::default() }, COMMANDS, [])
 }
 
 #[test]
 fn a_correct_state_machine_holds() {
-    assert_commands_hold(Raffle::default(), COMMANDS);
-    assert_commands_hold_with_stateright(Raffle::default(), COMMANDS);
+    assert_commands_and_queries_hold(Raffle::default(), COMMANDS, []);
+    assert_commands_and_queries_hold_with_stateright(Raffle::default(), COMMANDS, []);
 }
 
 #[test]
@@ -118,29 +118,32 @@ fn each_source_of_nondeterminism_is_found_with_a_trace() {
 #[test]
 fn stateright_finds_nondeterminism_too() {
     let raffle = Raffle { bug: Bug::GlobalInAdvance, ..Raffle::default() };
-    assert_explained(|| assert_commands_hold_with_stateright(raffle, COMMANDS), &[DETERMINISTIC]);
+    assert_explained(
+        || assert_commands_and_queries_hold_with_stateright(raffle, COMMANDS, []),
+        &[DETERMINISTIC],
+    );
 }
 
 #[test]
 fn a_short_snapshot_is_found() {
     let raffle = || Raffle { bug: Bug::ShortSnapshot, ..Raffle::default() };
     let words = [SNAPSHOTS_PRESERVE_BEHAVIOUR, "Draw", "is_drawn: true", "is_drawn: false"];
-    assert_explained(|| assert_commands_hold(raffle(), COMMANDS), &words);
-    assert_explained(|| assert_commands_hold_with_stateright(raffle(), COMMANDS), &words);
+    assert_explained(|| assert_commands_and_queries_hold(raffle(), COMMANDS, []), &words);
+    assert_explained(|| assert_commands_and_queries_hold_with_stateright(raffle(), COMMANDS, []), &words);
 }
 
 #[test]
 fn a_command_that_reads_back_differently_is_found() {
-    let report = check_commands(Raffle::default(), [Command::Whisper(7)]);
+    let report = check_commands(Raffle::default(), [Command::Whisper(7)], []);
     assert_eq!(report.violation.unwrap().property, VALUES_READ_BACK);
-    let check = || assert_commands_hold(Raffle::default(), [Command::Whisper(7)]);
+    let check = || assert_commands_and_queries_hold(Raffle::default(), [Command::Whisper(7)], []);
     assert_explained(check, &["Encoding::SelfDescribing"]);
 }
 
 #[test]
 #[should_panic(expected = "NEVER REACHED: a call reaches the service")]
 fn a_check_without_commands_fails() {
-    check_commands(Raffle::default(), []).assert_holds();
+    check_commands(Raffle::default(), [], []).assert_holds();
 }
 
 /// `apply` returns nothing unless it draws, so only a query would miss a guest.
@@ -184,20 +187,20 @@ impl<const HAS_SNAPSHOT: bool> StateMachine for Guests<HAS_SNAPSHOT> {
 
 #[test]
 fn a_snapshot_that_only_queries_would_miss_is_found() {
-    let check = || assert_commands_hold(Guests::<false>::default(), [Command::Enter(1)]);
+    let check = || assert_commands_and_queries_hold(Guests::<false>::default(), [Command::Enter(1)], [1]);
     assert_explained(check, &[SNAPSHOTS_PRESERVE_BEHAVIOUR, "restored: Guests({})"]);
 }
 
 #[test]
 fn the_order_of_a_hashed_set_in_the_state_is_found() {
-    let report = check_commands(Guests::<true>::default(), COMMANDS);
+    let report = check_commands(Guests::<true>::default(), COMMANDS, [1]);
     assert_eq!(report.violation.unwrap().property, DETERMINISTIC);
 }
 
 #[test]
 #[should_panic(expected = "a guest whispers")]
 fn a_panic_is_reported_with_its_message() {
-    assert_commands_hold(Guests::<true>::default(), [Command::Whisper(0)]);
+    assert_commands_and_queries_hold(Guests::<true>::default(), [Command::Whisper(0)], [1]);
 }
 
 /// Each command is the version that it needs.
@@ -233,8 +236,8 @@ impl StateMachine for Gated {
 
 #[test]
 fn a_version_that_was_not_raised_is_found() {
-    assert_commands_hold(Gated::default(), [0, 1]);
-    let violation = check_commands(Gated::default(), [0, 2]).violation.expect("a violation");
+    assert_commands_and_queries_hold(Gated::default(), [0, 1], []);
+    let violation = check_commands(Gated::default(), [0, 2], []).violation.expect("a violation");
     assert_eq!(violation.property, "version_of each command is at most VERSION");
 }
 
@@ -267,7 +270,7 @@ impl StateMachine for Echo {
 
 #[test]
 fn a_response_is_checked_after_any_two_commands() {
-    let violation = check_commands(Echo::default(), [1, 2]).violation.expect("a violation");
+    let violation = check_commands(Echo::default(), [1, 2], []).violation.expect("a violation");
     assert_eq!(violation.property, VALUES_READ_BACK);
 }
 
@@ -298,8 +301,8 @@ impl StateMachine for Notepad {
 #[test]
 fn a_failure_shows_only_the_ends_of_a_large_value() {
     let text = format!("first {} last", "é".repeat(100_000));
-    let panic =
-        catch_unwind(|| assert_commands_hold(Notepad::default(), [text])).expect_err("the check fails");
+    let panic = catch_unwind(|| assert_commands_and_queries_hold(Notepad::default(), [text], []))
+        .expect_err("the check fails");
     let message: &String = panic.downcast_ref().unwrap();
     assert!(message.len() < 40_000, "{} bytes", message.len());
     for words in ["first é", "characters are omitted", "é last", "`snapshot` and `restore`"] {

@@ -1,5 +1,5 @@
-//! A ready-made `Model` for `check_commands`, where the user supplies only a state machine and a list of
-//! commands.
+//! A ready-made `Model` for `check_commands`, where the user supplies only a state machine and lists of
+//! commands and queries.
 
 use quorate::raft::Index;
 use quorate::replicated::StateMachine;
@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use super::determinism::{FOLLOWED_DEADLINES, REPETITIONS};
 use super::erased::Erased;
-use super::queries::{ANSWER_CHANGES, Queries};
+use super::queries::{ANSWER_CHANGES, Queries, has_answers};
 use super::typed::{Definition, define};
 use super::{Client, DETERMINISTIC, Entry, Model, Property, Reply, Scope, VALUES_READ_BACK, Value};
 use crate::encoding_properties::ANSWERS_AGREE;
@@ -19,7 +19,7 @@ use crate::simulate::Rng;
 use crate::spec::ensure;
 
 /// How many arbitrary commands from the list the client may send after an in-order prefix of it.
-const FREE_COMMANDS: u8 = 2;
+pub(super) const FREE_COMMANDS: u8 = 2;
 /// Property: replicas agree when time advances to the state's next deadlines. We test that on copies of the
 /// state, so the trace of a violation ends before the deadline.
 const DEADLINES_ARE_DETERMINISTIC: &str = "advance is deterministic at the next deadlines";
@@ -35,7 +35,7 @@ const VERSIONS_ARE_SUPPORTED: &str = "version_of each command is at most VERSION
 
 /// One client sends a prefix of the list, and then a few of its commands in any order.
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Commands<S: StateMachine> {
+struct Commands<S: StateMachine> {
     empty: S,
     list: Vec<S::Command>,
     /// How many commands the client has sent in list order, from the start of the list.
@@ -43,45 +43,42 @@ pub(super) struct Commands<S: StateMachine> {
     /// The number of commands after the prefix.
     free: u8,
     is_waiting: bool,
-    has_queries: bool,
 }
 
 /// The ghost state of this model: what `observe` has learned from the log entries so far.
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Findings<Q> {
+struct Findings<Q> {
     /// Whether a command has changed the state.
     has_changed: bool,
-    queries: Option<Queries<Q>>,
+    queries: Queries<Q>,
 }
 
-impl<Q> Default for Findings<Q> {
+impl<Q: Value> Default for Findings<Q> {
     fn default() -> Self {
-        Self { has_changed: false, queries: None }
+        Self { has_changed: false, queries: Queries::new(Vec::new()) }
     }
 }
 
 impl<S: StateMachine> Commands<S> {
-    pub(super) const fn new(empty: S, list: Vec<S::Command>) -> Self {
-        Self { empty, list, in_order: 0, free: 0, is_waiting: false, has_queries: false }
+    const fn new(empty: S, list: Vec<S::Command>) -> Self {
+        Self { empty, list, in_order: 0, free: 0, is_waiting: false }
     }
+}
 
-    /// Builds the `Definition` of this model, with `queries` to compare between replicas. We store them in
-    /// the ghost state, because `Model::observe` has no access to the model itself.
-    pub(super) fn with_queries(self, queries: Vec<S::Query>) -> Definition
-    where
-        S: StateMachine<Command: Value, Response: Value, Query: Value, Answer: Value> + Value,
-    {
-        let findings = Findings { has_changed: false, queries: Some(Queries::new(queries)) };
-        let model = Self { has_queries: true, ..self };
-        let mut definition = define(model, scope());
-        definition.ghost = Erased::new(findings);
-        definition
-    }
+/// Builds the `Definition` of this model, with `queries` to compare between replicas. We store them in the
+/// ghost state, because `Model::observe` has no access to the model itself.
+pub(super) fn definition<S>(empty: S, commands: Vec<S::Command>, queries: Vec<S::Query>) -> Definition
+where
+    S: StateMachine<Command: Value, Response: Value, Query: Value, Answer: Value> + Value,
+{
+    let mut definition = define(Commands::new(empty, commands), scope());
+    definition.ghost = Erased::new(Findings { has_changed: false, queries: Queries::new(queries) });
+    definition
 }
 
 /// The scope of `check_commands`: one client and one tick of log time. A restored snapshot must have the same
 /// hash as the original.
-pub(super) fn scope() -> Scope {
+fn scope() -> Scope {
     Scope { restores_exactly: true, ..Scope::new(1).ticks(1) }
 }
 
@@ -147,9 +144,7 @@ where
             ensure(applied(&mut replica, &entry) == outcome, DETERMINISTIC)?;
             ensure(expired(replica, index, |_| {}) == expiries, DEADLINES_ARE_DETERMINISTIC)?;
         }
-        if let Some(queries) = &mut findings.queries {
-            queries.observe(before, &entry, index);
-        }
+        findings.queries.observe(before, &entry, index);
         ensure(is_restored_later || !is_restored, DEADLINES_SURVIVE_SNAPSHOTS)
     }
 
@@ -162,11 +157,9 @@ where
         ];
         let mut all = Vec::from(observed.map(Property::<Self>::observed));
         all.push(Property::sometimes(CHANGES, |view| view.ghost.has_changed));
-        if self.has_queries {
-            all.push(Property::always(ANSWERS_AGREE, |view| view.ghost.queries.iter().all(Queries::agree)));
-            all.push(Property::sometimes(ANSWER_CHANGES, |view| {
-                view.ghost.queries.iter().any(Queries::has_changed)
-            }));
+        all.push(Property::always(ANSWERS_AGREE, |view| view.ghost.queries.agree()));
+        if has_answers::<S>() {
+            all.push(Property::sometimes(ANSWER_CHANGES, |view| view.ghost.queries.has_changed()));
         }
         all
     }

@@ -17,6 +17,12 @@ use crate::hash::fingerprint;
 /// A `sometimes` property. If the answers never change, comparing them proves nothing.
 pub(super) const ANSWER_CHANGES: &str = "a command changes the answer to a query";
 
+/// Whether the answers of `S` can differ at all. A state machine without queries has an `Answer` such as `()`,
+/// and so cannot be asked to reach [`ANSWER_CHANGES`].
+pub(super) const fn has_answers<S: StateMachine>() -> bool {
+    size_of::<S::Answer>() > 0
+}
+
 /// The user's queries, and what we have found by comparing their answers.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Queries<Q> {
