@@ -23,7 +23,7 @@ mod records;
 use events::{Warnings, typed};
 use objects::{Initialized, Text};
 
-const FORMATS: &str = r#"Formats, recognised by their content. Events follow one another, or stand in one list:
+const FORMATS: &str = r#"Formats, in UTF-8 and recognised by their content. Events follow one another, or stand in one list:
   JSON         {"client":1,"at":0,"key":"x","call":{"write":5}}
                {"client":1,"at":9,"ok":"done"}    or "failed":true, or "unknown":true
   Jepsen EDN   {:process 1, :type :invoke, :f :write, :value 5}

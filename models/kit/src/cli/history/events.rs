@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
@@ -17,6 +18,8 @@ use super::{HistoryArgs, Model};
 const FILE_GIB_MAX: u64 = 4;
 /// The maximum number of unknown fields that the warning about ignored fields lists.
 const IGNORED_MAX: usize = 20;
+/// How much we quote of a file without events. That is enough to show a code fence or the zeros of UTF-16.
+const SHOWN_CHARACTERS: usize = 20;
 /// Clients that have names instead of numbers get ids from this value upwards, so that they are unlikely to
 /// collide with numbered clients.
 const FIRST_NAMED_CLIENT: u32 = 1_000_000_000;
@@ -30,11 +33,16 @@ pub(super) struct Warnings {
     pub(super) unordered: bool,
 }
 
-fn read_file(file: &Path) -> Result<Vec<u8>, String> {
+fn read_file(file: &Path) -> Result<String, String> {
     if fs::metadata(file).is_ok_and(|metadata| metadata.len() > FILE_GIB_MAX << 30) {
         return Err(format!("the file is larger than {FILE_GIB_MAX} GiB: record a shorter history"));
     }
-    fs::read(file).map_err(|error| error.to_string())
+    fs::read_to_string(file).map_err(|error| match error.kind() {
+        ErrorKind::InvalidData => {
+            "the file is not UTF-8: convert it, for example with `iconv -f UTF-16 -t UTF-8`".to_owned()
+        }
+        _ => error.to_string(),
+    })
 }
 
 /// Reads `files` as one history.
@@ -47,7 +55,7 @@ pub(super) fn read<O: DeserializeOwned, R: DeserializeOwned>(
     let (mut builder, mut calls) = (Builder::default(), 0);
     for file in files {
         let failed = |why: String| format!("{}: {why}", file.display());
-        let text = read_file(file).and_then(records::decode).map_err(failed)?;
+        let text = read_file(file).map_err(failed)?;
         let mut is_history = false;
         let mut visit = |line, mut record: Record| {
             is_history |= record.contains_key("quorate_history");
@@ -74,9 +82,11 @@ pub(super) fn read<O: DeserializeOwned, R: DeserializeOwned>(
         };
         records::for_each(&text, &mut visit).map_err(failed)?;
         if !is_history {
-            return Err(failed(
-                "not a history: no event was found; `history --help` shows the formats".into(),
-            ));
+            let start: String = text.chars().take(SHOWN_CHARACTERS).collect();
+            return Err(failed(format!(
+                "not a history: no event was found in a file that begins with {start:?}; `history --help` shows \
+                 the formats"
+            )));
         }
     }
     Ok(builder.finish().with_names(reader.keys.into_iter().map(|(name, key)| (key, name))))

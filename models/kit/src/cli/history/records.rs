@@ -12,26 +12,16 @@ type Visitor<'a> = dyn FnMut(usize, Record) -> Result<(), String> + 'a;
 /// The maximum nesting depth of EDN values. It is the same limit that `serde_json` applies to JSON.
 const DEPTH_MAX: usize = 128;
 
-/// Decodes a file as UTF-16 if it has a byte order mark, and otherwise as UTF-8. Invalid UTF-8 is read as
-/// Latin-1, because a lossy conversion could make distinct values equal.
-pub(super) fn decode(bytes: Vec<u8>) -> Result<String, String> {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let units = bytes.as_chunks().0.iter().copied().map(unit);
-        char::decode_utf16(units)
-            .collect::<Result<_, _>>()
-            .map_err(|error| format!("invalid UTF-16: {error}"))
-    };
-    let text = match bytes[..] {
-        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes)?,
-        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes)?,
-        _ => String::from_utf8(bytes)
-            .unwrap_or_else(|it| it.as_bytes().iter().copied().map(char::from).collect()),
-    };
-    Ok(if text.contains('\r') { text.replace("\r\n", "\n").replace('\r', "\n") } else { text })
-}
-
 /// Visits the records of `text` in order. An error names its line.
 pub(super) fn for_each(text: &str, visit: &mut Visitor<'_>) -> Result<(), String> {
+    // We would take such lines for one, and so miss the events after a comment or after another event.
+    if let Some((at, _)) = text.match_indices('\r').find(|(at, _)| !text[at + 1..].starts_with(['\r', '\n']))
+    {
+        let line = 1 + text[..at].matches('\n').count();
+        return Err(format!(
+            "line {line}: a carriage return has no line feed: end each line with LF or CR LF"
+        ));
+    }
     let start = skip_separators(text);
     let (mut rest, close) = match start.split_at_checked(1) {
         Some(("[", rest)) => (skip_separators(rest), Some(']')),
@@ -75,11 +65,11 @@ pub(super) fn value(text: &str) -> Value {
     }
 }
 
-/// Skips blanks, commas, comments and code fences between records.
+/// Skips blanks, commas, comments and byte order marks between records.
 fn skip_separators(mut text: &str) -> &str {
     loop {
         text = text.trim_start_matches(|c: char| c.is_whitespace() || c == ',' || c == '\u{feff}');
-        if ![";", "# ", "//", "```"].iter().any(|comment| text.starts_with(comment)) {
+        if ![";", "# ", "//"].iter().any(|comment| text.starts_with(comment)) {
             return text;
         }
         text = text.split_once('\n').map_or("", |(_, rest)| rest);
