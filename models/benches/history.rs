@@ -5,8 +5,9 @@
 use std::time::Instant;
 
 use quorate_check::history::{
-    BUDGET, Causality, Event, EventKind, Guarantee, HistoryOf, Kv, KvOperation, Register, RegisterOperation,
-    RegisterOutcome, Sequential, Verdict, causal, linearizable, sequential, session,
+    BUDGET, Causality, Event, EventKind, Guarantee, HistoryOf, Kv, KvOperation, List, ListOperation, Lock,
+    LockOperation, Queue, QueueOperation, Register, RegisterOperation, RegisterOutcome, Sequential, Verdict,
+    causal, linearizable, sequential, session,
 };
 use stateright::semantics::register::{RegisterOp, RegisterRet};
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester};
@@ -52,7 +53,34 @@ fn main() {
         }
     }
     weaker(&history::<Register<u64>>(generate(&register, 1, shape, distinct)));
+    one_object();
     beside_stateright();
+}
+
+/// The objects that are usually tested with a single key. A queue and a list remember the order of their updates.
+fn one_object() {
+    let queue = |random: &mut Random, n: u64| {
+        if random.once_in(2) { QueueOperation::Dequeue } else { QueueOperation::Enqueue(n) }
+    };
+    let list = |random: &mut Random, n: u64| {
+        if random.once_in(10) { ListOperation::Read } else { ListOperation::Append(n) }
+    };
+    let lock = |random: &mut Random, _: u64| {
+        let holder = random.below(5);
+        if random.once_in(2) { LockOperation::Acquire(holder) } else { LockOperation::Release(holder) }
+    };
+    for calls in [1_000, 10_000] {
+        let shape = Shape { clients: 5, keys: 1, calls, unknown: 0, lost: None, lost_calls: 20 };
+        for (name, shape) in [
+            ("good", shape),
+            ("unknown 1 %", Shape { unknown: 10, ..shape }),
+            ("20 calls lost", Shape { lost: Some(calls / 2), ..shape }),
+        ] {
+            measure(&format!("queue, {calls} calls"), name, &Queue::default(), shape, queue);
+            measure(&format!("list, {calls} calls"), name, &List::default(), shape, list);
+            measure(&format!("lock, {calls} calls"), name, &Lock, shape, lock);
+        }
+    }
 }
 
 /// One register of a few clients, as far as their tester gets, checked by both in this process.

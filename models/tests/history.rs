@@ -8,4 +8,5 @@ mod faults;
 mod files;
 mod formats;
 mod generated;
+mod hints;
 mod stateright_oracle;

@@ -65,10 +65,42 @@ fn every_format_gives_the_same_verdicts() {
     {
         assert_decides(history, "", "5", "6");
         assert_decides(&format!("\u{feff}{}", history.replace('\n', "\r\n")), "", "5", "6");
-        let text = format!("\u{feff}{}", history.replace('?', "5"));
-        let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        assert_eq!(command(&[utf16], ""), (HOLDS, "linearizable: holds, 2 calls\n".into()));
     }
+}
+
+#[test]
+fn a_file_in_another_encoding_gets_no_verdict() {
+    let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
+    let latin1 = WRITE.bytes().flat_map(|byte| if byte == b'5' { b"\"\xe9\"".to_vec() } else { vec![byte] });
+    for (bytes, error) in [
+        (utf16(&format!("\u{feff}{WRITE}")), "the file is not UTF-8"),
+        (latin1.collect(), "the file is not UTF-8"),
+        (utf16(&log(&[("write", "5", "5")])), r#"begins with "0\0\t\0:\0i\0"#),
+        (format!("```json\n{WRITE}\n```").into(), r#"begins with "```json"#),
+        (
+            log(&[("write", "5", "5")]).replace('\n', "\r").into(),
+            "line 1: a carriage return has no line feed",
+        ),
+    ] {
+        let (status, output) = command(&[bytes], "");
+        assert!(status == UNDECIDED && output.contains(error), "{error}: {output}");
+    }
+}
+
+#[test]
+fn a_history_without_keys_is_undecided_without_a_key() {
+    let (_, output) = command(&[log(&[("cas", "[1 2]", "[1 2]")])], "--budget 0");
+    assert_eq!(output, "linearizable: undecided: the budget ran out: increase it to decide\n");
+    let (_, output) = command(&[WRITE], "--check convergence");
+    assert!(output.contains("undecided: the object was updated"), "{output}");
+}
+
+#[test]
+fn a_fixed_limit_is_not_called_a_budget() {
+    let writes = (0..17_000).map(|n| format!("{n} :invoke :write {n}\n{n} :ok :write {n}\n"));
+    let (status, output) = command(&[writes.collect::<String>()], "--check causal");
+    let limit = "17,000 calls by 17,000 clients, but calls times clients must be at most 268,435,456";
+    assert!(status == UNDECIDED && output.contains(limit) && !output.contains("budget"), "{output}");
 }
 
 #[test]

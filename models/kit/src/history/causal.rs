@@ -11,6 +11,7 @@ use super::linearizable::HistoryOf;
 use super::object::Sequential;
 use super::verdict::{Undecided, UnsupportedHistory, Verdict, summarised};
 use crate::hash::Map;
+use crate::numbers::{count, count_noun};
 
 /// The kind of causal consistency. The names, and the patterns that violate each kind, are from Bouajjani et al. 2017,
 /// table 3.
@@ -45,7 +46,14 @@ pub fn causal<S: Sequential>(
 ) -> Result<Verdict, UnsupportedHistory> {
     let found = accesses(spec, history)?;
     let Some(past) = HappensBefore::of(&found) else {
-        return Ok(Verdict::Undecided(Undecided::Budget { key: None }));
+        let (calls, clients) =
+            (count_noun(found.all.len(), "call"), count_noun(found.sessions.len(), "client"));
+        let limit = count(CELLS_MAX as u64);
+        let reason = format!(
+            "the history has {calls} by {clients}, but calls times clients must be at most {limit}: check a shorter \
+             history, or let a client go on after a call of unknown outcome instead of starting a new one"
+        );
+        return Ok(Verdict::Undecided(Undecided::TooLarge { reason }));
     };
     let claim = match causality {
         Causality::Weak => "weak causal consistency",

@@ -23,7 +23,7 @@ pub fn convergent<S: Sequential>(
 ) -> Verdict {
     summarised::<S>("convergence", history, || {
         let Some(objects) = by_key(history) else {
-            return Verdict::Undecided(Undecided::Budget { key: None });
+            return Verdict::Undecided(Undecided::too_many_calls());
         };
         let updates = history.calls().iter().filter(|call| !spec.is_read(&call.operation, None));
         let last = updates.map(|call| call.returned().map_or(call.called, |(at, _)| at)).max();
@@ -73,5 +73,6 @@ fn converges<S: Sequential>(spec: &S, key: Key, tasks: &[TaskOf<'_, S>], quiet: 
         Decision::Explained => Verdict::Holds,
         Decision::Unexplained { calls } => Verdict::Violated(explanation(spec, &wanted, calls, LOST)),
         Decision::OutOfBudget => Verdict::Undecided(Undecided::Budget { key: Some(key) }),
+        Decision::TooLarge => Verdict::Undecided(Undecided::too_much_overlap()),
     }
 }

@@ -34,7 +34,7 @@ pub fn linearizable<S: Sequential>(spec: &S, history: &HistoryOf<S>, budget: u64
     summarised::<S>("linearizability", history, || {
         let mut undecided = None;
         let Some(objects) = by_key(history) else {
-            return Verdict::Undecided(Undecided::Budget { key: None });
+            return Verdict::Undecided(Undecided::too_many_calls());
         };
         let mut tasks: Vec<TaskOf<'_, S>> = Vec::new();
         for (key, calls) in objects {
@@ -44,6 +44,9 @@ pub fn linearizable<S: Sequential>(spec: &S, history: &HistoryOf<S>, budget: u64
                 Decision::Explained => {}
                 Decision::Unexplained { calls } => {
                     return Verdict::Violated(explanation(spec, &tasks, calls, BECAUSE));
+                }
+                Decision::TooLarge => {
+                    undecided.get_or_insert_with(Undecided::too_much_overlap);
                 }
                 Decision::OutOfBudget => {
                     undecided.get_or_insert(Undecided::Budget { key: Some(key) });
@@ -91,6 +94,7 @@ pub(super) enum Decision {
         calls: Cause,
     },
     OutOfBudget,
+    TooLarge,
 }
 
 /// What a failed check knows about which calls cause the violation.
@@ -114,6 +118,7 @@ pub(super) fn decide<S: Sequential>(spec: &S, tasks: &[TaskOf<'_, S>], budget: &
         SearchResult::Order => Decision::Explained,
         SearchResult::None { stuck } => Decision::Unexplained { calls: Cause::Stuck(stuck) },
         SearchResult::OutOfBudget => Decision::OutOfBudget,
+        SearchResult::TooLarge => Decision::TooLarge,
     }
 }
 
@@ -136,7 +141,7 @@ pub(super) fn explanation<S: Sequential>(
         match decision {
             Decision::Explained => Some(true),
             Decision::Unexplained { .. } => Some(false),
-            Decision::OutOfBudget => None,
+            Decision::OutOfBudget | Decision::TooLarge => None,
         }
     };
     let mut calls = match cause {

@@ -73,6 +73,10 @@ pub struct Observed<'a, O, R> {
     pub outcome: Option<&'a R>,
     /// Whether the operation certainly took effect.
     pub certain: bool,
+    /// The earliest time at which it can take effect.
+    pub called: u64,
+    /// The latest time at which it can take effect. `None` if it may take effect at any later time.
+    pub returned: Option<u64>,
 }
 
 /// The result of an operation with a given outcome.
@@ -97,14 +101,21 @@ pub enum Access<T> {
     UnknownRead,
 }
 
-/// Hints for the search, computed from the outcomes of a history. Without knowledge, both `bool` methods must return
-/// `true`.
+/// Hints for the search, computed from the outcomes of a history. The default of each method is correct for any
+/// history.
 pub trait SearchHints<'a, S: Sequential + ?Sized> {
     /// Whether the effect of an operation of unknown outcome can be necessary to explain a known outcome. `false` only
     /// if every order that explains the history with its effect also does without it.
     fn may_matter(&self, operation: &S::Operation) -> bool {
         let _ = operation;
         true
+    }
+
+    /// Whether `operation`, which is not known to have taken effect, must have done so in every order that explains
+    /// the history.
+    fn is_necessary(&self, operation: &S::Operation) -> bool {
+        let _ = operation;
+        false
     }
 
     /// A canonical stand-in for `operation`, used when it is not known to have taken effect. Swapping the two
@@ -115,7 +126,8 @@ pub trait SearchHints<'a, S: Sequential + ?Sized> {
         None
     }
 
-    /// Whether the object can be in `state` at some point of an order that explains the history.
+    /// Whether the search should go on from `state`. If any order explains the history, then at least one such
+    /// order must pass only through plausible states.
     fn is_plausible(&self, state: &S::State) -> bool {
         let _ = state;
         true

@@ -70,6 +70,8 @@ pub(super) enum SearchResult {
     None { stuck: u32 },
     /// The budget was not sufficient.
     OutOfBudget,
+    /// The tasks overlap too much for `OPEN_MAX`, whatever the budget is.
+    TooLarge,
 }
 
 /// Searches for an order of `tasks`, and subtracts the tried configurations from `budget`.
@@ -78,17 +80,18 @@ pub(super) fn search<S: Sequential>(spec: &S, tasks: &[TaskOf<'_, S>], budget: &
         operation: task.operation,
         outcome: task.outcome,
         certain: task.is_certain(),
+        called: task.called,
+        returned: task.returned,
     });
     let foresight = spec.search_hints(&mut history);
     match Plan::of(spec, tasks, &*foresight) {
         Some(plan) => Search { spec, plan, foresight: &*foresight, visited: Map::default() }.run(budget),
-        None => SearchResult::OutOfBudget,
+        None => SearchResult::TooLarge,
     }
 }
 
-/// The maximum length of `Plan::open`, whose entries take four bytes each. A larger history is reported as
-/// out of budget.
-const OPEN_MAX: usize = 1 << 26;
+/// The maximum length of `Plan::open`, whose entries take four bytes each.
+pub(super) const OPEN_MAX: usize = 1 << 26;
 
 /// A bit set of open operations. Each operation holds one bit position, its *slot*, from its call to its
 /// return. The slot is then reused.
@@ -307,8 +310,9 @@ impl<S: Sequential> Search<'_, '_, S> {
                 forks.pop();
             }
         }
-        let stuck = self.plan.returns.get(furthest).map_or(0, |ready| ready.task.call);
-        SearchResult::None { stuck }
+        // Hints may stop us at an optional operation, but the user should see a call with a known outcome.
+        let stuck = self.plan.returns.iter().skip(furthest).find(|ready| ready.task.is_certain());
+        SearchResult::None { stuck: stuck.map_or(0, |ready| ready.task.call) }
     }
 
     /// Advances `here` in place as long as there is only one possible next step. Returns true if it stops at
@@ -410,6 +414,9 @@ fn next_branch<'a, S: Sequential>(
         fork.next += 1;
         // If the returning operation is optional, first try the branch in which it never took effect.
         if way == 0 && next.optional {
+            if foresight.is_necessary(next.operation) {
+                continue;
+            }
             return Some(Configuration { at: from.at + 1, unneeded: None, ..from.clone() });
         }
         let way = way - usize::from(next.optional);

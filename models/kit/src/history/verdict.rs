@@ -6,7 +6,8 @@ use std::fmt;
 use super::call::{Answer, Call, History, Key};
 use super::linearizable::HistoryOf;
 use super::object::Sequential;
-use crate::numbers::count_noun;
+use super::search::OPEN_MAX;
+use crate::numbers::{count, count_noun};
 use crate::quiet::quietly;
 use crate::scope_summary::print_claims_once;
 
@@ -69,6 +70,11 @@ pub enum Undecided {
         key: Key,
         /// The time after which reads are final.
         quiet: u64,
+    },
+    /// The history exceeds a fixed limit of the check, so a larger budget would not help.
+    TooLarge {
+        /// The limit and the remedy, in a sentence.
+        reason: String,
     },
 }
 
@@ -148,18 +154,34 @@ impl Undecided {
     /// The reason in a sentence.
     #[must_use]
     pub fn explain<O, R>(&self, history: &History<O, R>) -> String {
+        // The only object of a file without keys has an empty name.
+        let named = |key: Key| Some(history.name(key)).filter(|name| !name.is_empty());
         match self {
-            Self::Budget { key: Some(key) } => {
-                format!("the budget ran out on key {}: increase it to decide", history.name(*key))
+            Self::Budget { key } => {
+                let place = key.and_then(named).map(|name| format!(" on key {name}")).unwrap_or_default();
+                format!("the budget ran out{place}: increase it to decide")
             }
-            Self::Budget { key: None } => "the budget ran out: increase it to decide".to_owned(),
             Self::NeverRead { key, quiet } => {
-                format!(
-                    "key {} was updated, but not read after {quiet}, the time of the last update",
-                    history.name(*key)
-                )
+                let object =
+                    named(*key).map_or_else(|| "the object".to_owned(), |name| format!("key {name}"));
+                format!("{object} was updated, but not read after {quiet}, the time of the last update")
             }
+            Self::TooLarge { reason } => reason.clone(),
         }
+    }
+
+    pub(super) fn too_many_calls() -> Self {
+        let limit = count(u32::MAX.into());
+        Self::TooLarge { reason: format!("the history has more than {limit} calls: check a shorter one") }
+    }
+
+    pub(super) fn too_much_overlap() -> Self {
+        let limit = count(OPEN_MAX as u64);
+        let reason = format!(
+            "the calls on one object, times the number that are in progress together, must be at most {limit}: \
+             check a shorter history, or spread the calls over more keys"
+        );
+        Self::TooLarge { reason }
     }
 }
 

@@ -152,6 +152,10 @@ impl<'a, S: Sequential> SearchHints<'a, Initialized<S>> for InnerHints<'a, S> {
         self.0.may_matter(operation)
     }
 
+    fn is_necessary(&self, operation: &S::Operation) -> bool {
+        self.0.is_necessary(operation)
+    }
+
     fn representative(&self, operation: &'a S::Operation) -> Option<&'a S::Operation> {
         self.0.representative(operation)
     }

@@ -5,7 +5,7 @@ use std::hash::Hash;
 
 use serde::{Deserialize, Serialize};
 
-use crate::hash::Set;
+use crate::hash::{Map, Set};
 use crate::history::{Observed, SearchHints, Sequential, Step};
 
 /// A list, empty at first.
@@ -89,23 +89,32 @@ impl<V: Clone + Eq + Hash> Sequential for List<V> {
         history: &mut dyn Iterator<Item = Observed<'a, ListOperation<V>, ListOutcome<V>>>,
     ) -> Box<dyn SearchHints<'a, Self> + 'a> {
         let mut longest: &[V] = &[];
-        let mut found = Set::default();
-        for observed in history {
-            if let Some(ListOutcome::Items(items)) = observed.outcome {
-                found.extend(items);
-                if items.len() > longest.len() {
-                    longest = items;
-                }
+        let mut appended = Map::default();
+        for (position, observed) in history.enumerate() {
+            if let ListOperation::Append(value) = observed.operation {
+                appended
+                    .entry(value)
+                    .and_modify(|call| *call = None)
+                    .or_insert(Some((observed.called, position)));
+            }
+            if let Some(ListOutcome::Items(items)) = observed.outcome
+                && items.len() > longest.len()
+            {
+                longest = items;
             }
         }
-        Box::new(Longest { longest, found })
+        Box::new(Longest { longest, found: longest.iter().collect(), appended })
     }
 }
 
 /// The longest list that was read.
 struct Longest<'a, V> {
     longest: &'a [V],
+    /// The values of `longest`. If another read has returned a further value, no order exists anyway.
     found: Set<&'a V>,
+    /// The time at which the `Append` of each value was called, and its position to break ties. `None` if the
+    /// value was appended more than once.
+    appended: Map<&'a V, Option<(u64, usize)>>,
 }
 
 impl<V: Clone + Eq + Hash> SearchHints<'_, List<V>> for Longest<'_, V> {
@@ -113,7 +122,20 @@ impl<V: Clone + Eq + Hash> SearchHints<'_, List<V>> for Longest<'_, V> {
         matches!(operation, ListOperation::Append(value) if self.found.contains(value))
     }
 
+    fn is_necessary(&self, operation: &ListOperation<V>) -> bool {
+        let is_only_append = |value| self.appended.get(value).is_some_and(Option::is_some);
+        matches!(operation, ListOperation::Append(value) if self.found.contains(value) && is_only_append(value))
+    }
+
     fn is_plausible(&self, state: &Vec<V>) -> bool {
+        // No read has seen the values beyond `longest`, so their order does not matter. We only try the order
+        // of their calls. Otherwise the search would try all the others before it reports a stale read.
+        if let Some([.., previous, last]) = state.get(self.longest.len()..) {
+            let call = |value| self.appended.get(value).copied().flatten();
+            if call(previous).zip(call(last)).is_some_and(|(previous, last)| previous > last) {
+                return false;
+            }
+        }
         let common = state.len().min(self.longest.len());
         state.iter().take(common).eq(self.longest.iter().take(common))
     }

@@ -115,7 +115,7 @@ impl<V: Clone + Eq + Hash> Sequential for Register<V> {
         history: &mut dyn Iterator<Item = Observed<'a, Self::Operation, Self::Outcome>>,
     ) -> Box<dyn SearchHints<'a, Self> + 'a> {
         let mut seen = Seen { found: Set::default(), all: false };
-        for Observed { operation, outcome, certain } in history {
+        for Observed { operation, outcome, certain, .. } in history {
             match (operation, outcome) {
                 (_, Some(RegisterOutcome::Value(value)))
                 | (RegisterOperation::Cas(value, _), Some(RegisterOutcome::Swapped(true))) => {
