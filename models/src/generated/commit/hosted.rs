@@ -11,7 +11,7 @@ mod told;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use quorate::commit::{Config, Mode};
-use quorate::id::{ClusterId, NodeId};
+use quorate::id::{ClusterId, LogId, NodeId};
 use quorate::internal::commit::{CallLimits, Roster};
 use quorate::time::{Delay, Time};
 
@@ -21,6 +21,8 @@ use resources::Resources;
 use site::{Outside, Setup};
 
 const COORDINATOR: NodeId = NodeId(100);
+/// The journal of the receipts.
+const RECEIPTS: LogId = LogId(15);
 
 /// Draws the options of a coordinator with the resources `served`, and no local one.
 fn setup(served: &[(&str, NodeId)], dice: &mut Dice) -> Setup {

@@ -274,7 +274,7 @@ impl<W: Work, M: Main<W>> Host<W, M> {
             locals,
             shapes: BTreeMap::new(),
             catalog,
-            receipts: Receipts::default(),
+            receipts: Receipts::new(config),
             stores_receipts: true,
             replicas: BTreeMap::new(),
             mail: VecDeque::new(),

@@ -14,12 +14,9 @@ use alloc::string::String;
 use serde::{Deserialize, Serialize};
 
 use super::Slot;
-use crate::commit::TxId;
+use crate::commit::{Config, TxId};
 use crate::durable::{Journal, Limits, RecoverError, compact};
 use crate::machine::{Context, Input, InputOf, Machine, Never};
-
-/// The journal is compacted above this number of entries.
-const COMPACT_ABOVE_ENTRIES: u64 = 256;
 
 /// The receipt of one branch. This is also the type of the journal's entries.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -33,14 +30,20 @@ pub struct Receipt {
 
 /// The receipts of unfinished branches. The participants' transaction limits bound their number. This is a
 /// `Machine` whose only request persists a receipt.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Receipts {
     /// Each receipt with the index of its latest journal entry.
     held: BTreeMap<(Slot, TxId), (Receipt, u64)>,
     journal: Journal<(Slot, TxId)>,
+    /// The journal is compacted above this number of entries.
+    slack: u64,
 }
 
 impl Receipts {
+    pub(super) fn new(config: &Config) -> Self {
+        Self { held: BTreeMap::new(), journal: Journal::default(), slack: config.journal_slack as u64 }
+    }
+
     /// Applies one entry at recovery.
     pub(super) fn restore(
         &mut self,
@@ -94,7 +97,8 @@ impl Machine for Receipts {
                 receipts.append(receipt.clone(), cx);
             }
         };
-        compact(self, |receipts| &mut receipts.journal, Limits::soft(COMPACT_ABOVE_ENTRIES), copy, cx);
+        let limits = Limits::soft(self.slack);
+        compact(self, |receipts| &mut receipts.journal, limits, copy, cx);
     }
 }
 
@@ -105,7 +109,7 @@ mod tests {
 
     use super::*;
     use crate::commit::hosted::{AdapterCell, Catalog, Cell, Entry, Host, Request, Stored};
-    use crate::commit::{Config, Coordinator, Message, Participant};
+    use crate::commit::{Coordinator, Message, Participant};
     use crate::durable::{Image, JOURNAL, replay};
     use crate::id::{ClusterId, NodeId};
     use crate::machine::Effect;
@@ -158,9 +162,11 @@ mod tests {
 
     #[test]
     fn compaction_retains_an_unfinished_receipt() {
-        let mut receipts = Receipts::default();
+        let config = Config::new(ClusterId(1), [NodeId(1)]);
+        let slack = config.journal_slack as u64;
+        let mut receipts = Receipts::new(&config);
         let mut disk = Image::default();
-        for number in 1..4 * COMPACT_ABOVE_ENTRIES {
+        for number in 1..4 * slack {
             let (next, effects) = receipts.stepped(Input::Request(receipt(number)), Time::ZERO, &[]);
             receipts = next;
             for effect in effects {
@@ -172,11 +178,11 @@ mod tests {
                 receipts.release(Slot(2), receipt(number).tx);
             }
         }
-        let mut recovered = Receipts::default();
+        let mut recovered = Receipts::new(&config);
         replay(&disk, JOURNAL, |index, entry| recovered.restore(index, entry.clone(), entry == receipt(1)))
             .unwrap();
         assert_eq!(recovered, receipts);
         assert!(recovered.of(Slot(2)).eq([&receipt(1)]));
-        assert!(recovered.journal.len() <= COMPACT_ABOVE_ENTRIES);
+        assert!(recovered.journal.len() <= slack);
     }
 }

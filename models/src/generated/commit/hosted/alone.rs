@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use quorate::commit::{Coordinator, Message, Outcome, Participant, TxId, coordinator, participant};
 use quorate::durable::Image;
-use quorate::id::{LogId, NodeId, RequestId};
+use quorate::id::{NodeId, RequestId};
 use quorate::internal::commit::{Error, Main, Notice, Request, Slot};
 
 use super::resources::{Resources, Work};
 use super::site::{Asked, Job, Outside, Setup, Site};
 use super::told::Told;
-use super::{COORDINATOR, served_setup};
+use super::{COORDINATOR, RECEIPTS, served_setup};
 use crate::generated::commit::process::{SECOND, TICK};
 use crate::generated::dice::Dice;
 use crate::generated::generator::{Generator, Run};
@@ -20,9 +20,8 @@ const LOCAL: [&str; 3] = ["a", "c", "e"];
 const SERVED: [(&str, NodeId); 2] = [("b", NodeId(12)), ("d", NodeId(11))];
 const ALL: [&str; 5] = ["a", "b", "c", "d", "e"];
 const EVENTS: u64 = 500;
-/// The journal of the receipts, and its bound.
-const RECEIPTS: LogId = LogId(15);
-const RECEIPTS_MAX: usize = 256;
+/// The bound of the journal of the receipts, with any `journal_slack` that we pick.
+const RECEIPTS_MAX: usize = 64;
 
 pub(in super::super) const CALLS: Generator = Generator {
     claim: "a hosted coordinator keeps its limits and deadlines, and reports each problem",
@@ -37,6 +36,8 @@ pub(in super::super) const CALLS: Generator = Generator {
         "a stop dismisses a waiting transaction",
         "finished work is discarded",
         "a receipt outlasts a compaction",
+        "a node restarts after a compaction of its receipts",
+        "a crash falls between the copy of a receipt and the discard of its original",
         "a branch ends its own transaction",
         "a transaction waits for a congested link",
     ],

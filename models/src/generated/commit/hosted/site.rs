@@ -7,11 +7,12 @@ use quorate::commit::{Config, Message, Mode, Outcome, TxId, coordinator, partici
 use quorate::id::{NodeId, RequestId};
 use quorate::internal::commit::{
     Action, AfterReport, Call, CallLimits, Catalog, Dispatcher, Host, Main, Notice, Owner, Request, Roster,
-    Slot,
+    Slot, Stored,
 };
 use quorate::machine::{Capabilities, Effect, Input, InputOf, Machine};
 use quorate::time::Time;
 
+use super::RECEIPTS;
 use super::contract::Contract;
 use super::resources::{Listing, Resources, Work, failure};
 use super::told::Told;
@@ -163,6 +164,7 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
             }
         }
         self.process.write_pending(outside.dice.pick(&[0, 0, 1, 2, 99]));
+        self.note_compaction_of_receipts(outside);
         let mut disk = std::mem::take(&mut self.process.disk);
         if outside.dice.one_in(2) {
             let slots = Vec::from_iter(self.names.keys().copied());
@@ -171,6 +173,24 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
             outside.states.extend(is_discarded.then_some("finished work is discarded"));
         }
         *self = Self::start(self.setup.clone(), disk, outside);
+    }
+
+    /// Reports how far the compaction of receipts has got on the disk from which this node will restart.
+    fn note_compaction_of_receipts(&self, outside: &mut Outside) {
+        let mut branches = BTreeSet::new();
+        for (index, entry) in self.process.disk.log(RECEIPTS) {
+            let Stored::Adapter(Stored::Adapter(receipt)) = entry else {
+                panic!("entry {index} is no receipt")
+            };
+            if branches.is_empty() && index > 1 {
+                outside.states.insert("a node restarts after a compaction of its receipts");
+            }
+            if !branches.insert((receipt.slot, receipt.tx)) {
+                outside
+                    .states
+                    .insert("a crash falls between the copy of a receipt and the discard of its original");
+            }
+        }
     }
 
     /// Carries out effects, until `most` have left the host.

@@ -2,7 +2,7 @@
 
 use quorate::commit::coordinator::Refusal;
 use quorate::commit::{Outcome, TxId, Vote};
-use quorate::id::{LogId, NodeId, RequestId};
+use quorate::id::{NodeId, RequestId};
 use quorate::internal::commit::{Call, Stored};
 use quorate::internal::commit_on_raft::{PeerMessage, Question, Request};
 use quorate::machine::{Input, Machine, Origin};
@@ -10,9 +10,9 @@ use quorate::on_raft::Notice;
 use quorate::raft;
 
 use super::{Group, LEADER_TIMEOUT, NODES, Node, QUESTION_BYTES, SERVED, SHARED, Task, packed};
-use crate::generated::commit::hosted::COORDINATOR;
 use crate::generated::commit::hosted::resources::{Work, cause_of};
 use crate::generated::commit::hosted::told::{Told, shortened};
+use crate::generated::commit::hosted::{COORDINATOR, RECEIPTS};
 use crate::generated::commit::process::{SECOND, TICK};
 use crate::generated::generator::{Generator, Run};
 
@@ -54,7 +54,7 @@ fn run_episodes(run: &mut Run) {
         episode(&mut group, leader);
     }
     let leader = group.rest();
-    let has_receipts = group.replica(leader).committed().last_index(LogId(15)).is_some();
+    let has_receipts = group.replica(leader).committed().last_index(RECEIPTS).is_some();
     assert!(group.options.max_level > 0 || !has_receipts, "level 0 stores no receipt");
     if group.callers.has_declined {
         run.reach("a leader declines a request");

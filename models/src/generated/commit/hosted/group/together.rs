@@ -6,17 +6,19 @@ use quorate::internal::commit_on_raft::{HostedConfig, Question, Request};
 use quorate::raft::{self, MemberChange};
 
 use super::{Group, NODES, SERVED, SHARED};
+use crate::generated::commit::hosted::RECEIPTS;
 use crate::generated::commit::process::SECOND;
 use crate::generated::dice::Dice;
 use crate::generated::generator::{Generator, Run};
 
 pub(in crate::generated::commit) const TOGETHER: Generator = Generator {
     claim: "transactions are atomic and end, under all options and faults together",
-    must_reach: &[MEETING],
+    must_reach: &[MEETING, COMPACTION],
     run,
 };
 
 const MEETING: &str = "a leader with a snapshot lacks a resource that holds locks";
+const COMPACTION: &str = "a replicated coordinator compacts its receipts";
 const EVENTS: u64 = 300;
 
 fn run(run: &mut Run) {
@@ -36,6 +38,9 @@ fn run(run: &mut Run) {
             && group.outside.resources.unfinished().is_some_and(|it| it.resource == SHARED[0])
         {
             run.reach(MEETING);
+        }
+        if group.replica(node).committed().log(RECEIPTS).next().is_some_and(|(index, _)| index > 1) {
+            run.reach(COMPACTION);
         }
     }
     group.rest();
