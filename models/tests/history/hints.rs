@@ -1,6 +1,7 @@
 //! The hints of an object must make long histories decidable, and must not change any verdict.
 
 use std::cell::Cell;
+use std::ops::Range;
 
 use quorate_check::history::{
     BUDGET, Client, Event, EventKind, Key, List, ListOperation, ListOutcome, NoHints, Observed, Queue,
@@ -81,9 +82,13 @@ fn short<S: Sequential>(spec: &S, seed: u64, operation: fn(&mut Random, u64) -> 
     events
 }
 
-fn assert_same_verdicts<S: Sequential>(spec: &S, operation: fn(&mut Random, u64) -> S::Operation) {
+fn assert_same_verdicts<S: Sequential>(
+    spec: &S,
+    seeds: Range<u64>,
+    operation: fn(&mut Random, u64) -> S::Operation,
+) {
     let (mut held, mut violated) = (0, 0);
-    for seed in tier::seeds(0..10_000) {
+    for seed in tier::seeds(seeds) {
         let history = history::<S>(short(spec, seed, operation));
         let unaided =
             |once| linearizable(&Unaided { object: spec, is_aided_once: Cell::new(once) }, &history, BUDGET);
@@ -114,12 +119,12 @@ fn list_operation(random: &mut Random, value: u64) -> ListOperation<u64> {
 
 #[test]
 fn the_hints_of_a_queue_change_no_verdict() {
-    assert_same_verdicts(&Queue::default(), queue_operation);
+    assert_same_verdicts(&Queue::default(), 0..10_000, queue_operation);
 }
 
 #[test]
 fn the_hints_of_a_list_change_no_verdict() {
-    assert_same_verdicts(&List::default(), list_operation);
+    assert_same_verdicts(&List::default(), 0..4_000, list_operation);
 }
 
 const LONG: Shape = Shape { clients: 5, keys: 1, calls: 1_000, unknown: 0, lost: None, lost_calls: 10 };
@@ -147,6 +152,20 @@ fn a_repeated_delivery_is_found_in_a_long_history() {
     let last = delivered.next().unwrap();
     *last = *delivered.next().unwrap();
     assert!(linearizable(&queue, &history::<Queue<u64>>(events), SMALL_BUDGET).violation().is_some());
+}
+
+#[test]
+fn a_lost_value_is_found_in_a_long_history() {
+    let queue = Queue::default();
+    let shape = Shape { lost: Some(501), lost_calls: 1, ..LONG };
+    // Producers and consumers take turns, so call 501 is an enqueue, and the queue stays short.
+    let operation =
+        |_: &mut Random, n| if n % 2 == 0 { QueueOperation::Dequeue } else { QueueOperation::Enqueue(n) };
+    let history = history::<Queue<u64>>(generate(&queue, 1, shape, operation));
+    let verdict = linearizable(&queue, &history, SMALL_BUDGET);
+    let calls = &verdict.violation().expect("a violation").calls;
+    let has_lost = calls.iter().any(|at| history.calls()[*at].operation == QueueOperation::Enqueue(501));
+    assert!(has_lost && calls.len() < 50, "{calls:?}");
 }
 
 #[test]

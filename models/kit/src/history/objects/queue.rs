@@ -74,49 +74,70 @@ impl<V: Clone + Eq + Hash> Sequential for Queue<V> {
         &'a self,
         history: &mut dyn Iterator<Item = Observed<'a, QueueOperation<V>, QueueOutcome<V>>>,
     ) -> Box<dyn SearchHints<'a, Self> + 'a> {
-        let mut enqueues = Vec::new();
-        let mut dequeues = Map::default();
-        let mut blind = Vec::new();
-        for observed in history {
-            match (observed.operation, observed.outcome) {
-                (QueueOperation::Enqueue(value), _) => enqueues.push((value, observed)),
-                // If a value left twice but entered once, no order exists, and so any hint is correct.
-                (QueueOperation::Dequeue, Some(QueueOutcome::Item(Some(value)))) => {
-                    dequeues.entry(value).or_insert(observed.called);
-                }
-                (QueueOperation::Dequeue, None) => blind.push(observed),
-                (QueueOperation::Dequeue, Some(_)) => {}
-            }
-        }
-        let mut hints = QueueHints {
-            dequeued: enqueues
-                .iter()
-                .map(|(value, _)| *value)
-                .filter(|it| dequeues.contains_key(it))
-                .collect(),
-            has_certain_blind_dequeue: blind.iter().any(|dequeue| dequeue.certain),
+        Box::new(QueueHints::of(history))
+    }
+}
+
+/// What the history shows about the values. A *blind* dequeue is one of unknown outcome, and a value is
+/// *unreceived* if it has certainly entered the queue, but no dequeue has returned it.
+struct QueueHints<'a, V> {
+    /// The call and the return of the dequeue that has returned each value.
+    received: Map<&'a V, (u64, u64)>,
+    /// Whether a blind dequeue certainly took effect. It may need any value to remove.
+    has_certain_blind_dequeue: bool,
+    needs_blind_dequeues: bool,
+    /// The result of [`ranks`], or empty if it does not apply.
+    ranks: Map<&'a V, usize>,
+}
+
+impl<'a, V: Eq + Hash> QueueHints<'a, V> {
+    fn of(history: &mut dyn Iterator<Item = Observed<'a, QueueOperation<V>, QueueOutcome<V>>>) -> Self {
+        let mut hints = Self {
+            received: Map::default(),
+            has_certain_blind_dequeue: false,
             needs_blind_dequeues: true,
             ranks: Map::default(),
         };
-        let mut distinct = Set::default();
-        if hints.has_certain_blind_dequeue || !enqueues.iter().all(|(value, _)| distinct.insert(*value)) {
-            return Box::new(hints);
-        }
-        let mut stays = Vec::new();
-        for (value, Observed { certain, called, returned, .. }) in enqueues {
-            let dequeue_called = dequeues.get(value).copied();
-            if certain || dequeue_called.is_some() {
-                let enqueue_returned = returned.unwrap_or(u64::MAX);
-                stays.push(Stay { value, enqueue_called: called, enqueue_returned, dequeue_called });
+        let mut enqueues = Vec::new();
+        let mut blind = Vec::new();
+        for Observed { operation, outcome, certain, called, returned } in history {
+            let times = (called, returned.unwrap_or(u64::MAX));
+            match (operation, outcome) {
+                (QueueOperation::Enqueue(value), _) => enqueues.push((value, times, certain)),
+                // If a value left twice but entered once, no order exists, and so any hint is correct.
+                (QueueOperation::Dequeue, Some(QueueOutcome::Item(Some(value)))) => {
+                    hints.received.entry(value).or_insert(times);
+                }
+                (QueueOperation::Dequeue, None) => {
+                    hints.has_certain_blind_dequeue |= certain;
+                    blind.push(times);
+                }
+                (QueueOperation::Dequeue, Some(_)) => {}
             }
         }
-        hints.needs_blind_dequeues = stays.iter().any(|stay| stay.dequeue_called.is_none());
-        // `ranks` assumes that a blind dequeue can be delayed for as long as we like. That is not true of the
-        // calls that shrinking has forgotten, because they have returned.
-        if !hints.needs_blind_dequeues || blind.iter().all(|dequeue| dequeue.returned.is_none()) {
-            hints.ranks = ranks(stays, blind.iter().map(|dequeue| dequeue.called).collect());
+        let mut distinct = Set::default();
+        if hints.has_certain_blind_dequeue || !enqueues.iter().all(|(value, ..)| distinct.insert(*value)) {
+            return hints;
         }
-        Box::new(hints)
+        let mut stays = Vec::new();
+        for (value, (enqueue_called, enqueue_returned), certain) in enqueues {
+            let dequeue = hints.received.get(value).copied();
+            if certain || dequeue.is_some() {
+                stays.push(Stay { value, enqueue_called, enqueue_returned, dequeue });
+            }
+        }
+        hints.needs_blind_dequeues = stays.iter().any(|stay| stay.dequeue.is_none());
+        // `ranks` assumes that a blind dequeue can be delayed for as long as we like. That is not true of the
+        // calls that shrinking has forgotten, because they have returned. We can then use it only if they
+        // cannot help: because no value is unreceived, or because no order exists anyway.
+        if hints.needs_blind_dequeues && blind.iter().any(|(_, returned)| *returned < u64::MAX) {
+            if !has_lost_value(&stays, &blind) {
+                return hints;
+            }
+            hints.needs_blind_dequeues = false;
+        }
+        hints.ranks = ranks(stays, blind);
+        hints
     }
 }
 
@@ -125,12 +146,12 @@ struct Stay<'a, V> {
     value: &'a V,
     enqueue_called: u64,
     enqueue_returned: u64,
-    /// `None` if no dequeue is known to have returned the value.
-    dequeue_called: Option<u64>,
+    /// The call and the return of its dequeue. `None` if the value is unreceived.
+    dequeue: Option<(u64, u64)>,
 }
 
 /// Numbers distinct values in an order in which they can pass through the queue, if the history is linearizable.
-/// `blind_calls` are the times at which the blind dequeues (see [`QueueHints`]) were called.
+/// `blind` has the call and the return of each blind dequeue (see [`QueueHints`]).
 ///
 /// Value `a` must precede value `b` if the enqueue of `a` returned before that of `b` was called, or if the
 /// dequeue of `a` returned before either call of `b`. Any order that respects these constraints explains the
@@ -141,13 +162,13 @@ struct Stay<'a, V> {
 /// first. If a dequeue forced another value to precede that one, it would force the same on all other
 /// candidates, and no order would exist. This choice also explains the dequeues that found the queue empty: at
 /// any moment at which the queue can be empty, the values that can have left by then come first in our order.
-fn ranks<V: Eq + Hash>(mut stays: Vec<Stay<'_, V>>, mut blind_calls: Vec<u64>) -> Map<&V, usize> {
-    // A value that nobody has received is in the way from the return of its enqueue until a blind dequeue
+fn ranks<V: Eq + Hash>(mut stays: Vec<Stay<'_, V>>, mut blind: Vec<(u64, u64)>) -> Map<&V, usize> {
+    // An unreceived value blocks the queue from the return of its enqueue until a blind dequeue
     // removes it. So it is best to give the earliest blind dequeues to the earliest such values.
     stays.sort_by_key(|stay| stay.enqueue_returned);
-    blind_calls.sort_unstable();
-    for (stay, called) in stays.iter_mut().filter(|stay| stay.dequeue_called.is_none()).zip(blind_calls) {
-        stay.dequeue_called = Some(called);
+    blind.sort_unstable();
+    for (stay, dequeue) in stays.iter_mut().filter(|stay| stay.dequeue.is_none()).zip(blind) {
+        stay.dequeue = Some(dequeue);
     }
     let mut by_call: Vec<_> = stays.iter().enumerate().collect();
     by_call.sort_by_key(|(_, stay)| stay.enqueue_called);
@@ -158,7 +179,7 @@ fn ranks<V: Eq + Hash>(mut stays: Vec<Stay<'_, V>>, mut blind_calls: Vec<u64>) -
     // called by then can be next.
     for oldest in &stays {
         while let Some((at, stay)) = by_call.next_if(|(_, it)| it.enqueue_called <= oldest.enqueue_returned) {
-            let can_leave = stay.dequeue_called.unwrap_or(u64::MAX).max(stay.enqueue_called);
+            let can_leave = stay.dequeue.map_or(u64::MAX, |(called, _)| called).max(stay.enqueue_called);
             candidates.push(Reverse((can_leave, at)));
         }
         while !ranks.contains_key(oldest.value)
@@ -170,16 +191,28 @@ fn ranks<V: Eq + Hash>(mut stays: Vec<Stay<'_, V>>, mut blind_calls: Vec<u64>) -
     ranks
 }
 
-/// What the history shows about the values. A *blind* dequeue is one of unknown outcome.
-struct QueueHints<'a, V> {
-    /// The values that a dequeue has returned.
-    dequeued: Set<&'a V>,
-    /// Whether a blind dequeue certainly took effect. It may need any value to remove.
-    has_certain_blind_dequeue: bool,
-    /// False if each value that has certainly entered the queue has also been returned by a dequeue.
-    needs_blind_dequeues: bool,
-    /// The result of [`ranks`], or empty if it does not apply.
-    ranks: Map<&'a V, usize>,
+/// Whether a later value has overtaken an unreceived one, while no `blind` dequeue could have removed that.
+fn has_lost_value<V>(stays: &[Stay<'_, V>], blind: &[(u64, u64)]) -> bool {
+    let first_exit =
+        minimum_from(stays.iter().filter_map(|stay| Some((stay.enqueue_called, stay.dequeue?.1))));
+    let first_blind_call = minimum_from(blind.iter().map(|(called, returned)| (*returned, *called)));
+    let mut unreceived = stays.iter().filter(|stay| stay.dequeue.is_none());
+    unreceived.any(|stay| {
+        first_exit(stay.enqueue_returned.saturating_add(1)) < first_blind_call(stay.enqueue_called)
+    })
+}
+
+/// Returns a function that finds the least value among the `pairs` whose key is at least its argument, or
+/// `u64::MAX` if there is none.
+fn minimum_from(pairs: impl Iterator<Item = (u64, u64)>) -> impl Fn(u64) -> u64 {
+    let mut pairs = Vec::from_iter(pairs);
+    pairs.sort_unstable();
+    let mut least = u64::MAX;
+    for (_, value) in pairs.iter_mut().rev() {
+        least = least.min(*value);
+        *value = least;
+    }
+    move |from| pairs.get(pairs.partition_point(|(key, _)| *key < from)).map_or(u64::MAX, |(_, least)| *least)
 }
 
 impl<V: Clone + Eq + Hash> SearchHints<'_, Queue<V>> for QueueHints<'_, V> {
@@ -187,7 +220,9 @@ impl<V: Clone + Eq + Hash> SearchHints<'_, Queue<V>> for QueueHints<'_, V> {
     /// dequeue that has removed it.
     fn may_matter(&self, operation: &QueueOperation<V>) -> bool {
         match operation {
-            QueueOperation::Enqueue(value) => self.has_certain_blind_dequeue || self.dequeued.contains(value),
+            QueueOperation::Enqueue(value) => {
+                self.has_certain_blind_dequeue || self.received.contains_key(value)
+            }
             QueueOperation::Dequeue => self.needs_blind_dequeues,
         }
     }
