@@ -22,7 +22,6 @@
 // | `observe.rs` | checks the properties after each event |
 // | `coverage.rs` | phases, inputs and outcomes that coverage counts |
 // | `liveness.rs` | the liveness properties |
-// | `simulation.rs` | deterministic simulation of long runs with injected faults |
 // | `fuzz.rs` | a whole world, driven by bytes |
 // | `worlds.rs` | the portfolio of worlds and the bounds of each |
 // | `canonicalize.rs` | state-space reduction by canonical logs |
@@ -38,7 +37,6 @@ pub mod liveness;
 mod observe;
 pub mod properties;
 mod render;
-mod simulation;
 mod spec;
 mod worlds;
 

@@ -26,7 +26,6 @@
 // | `refinement.rs` | the mapping to Transaction Commit, and the worlds that must refine it |
 // | `liveness.rs` | the liveness properties |
 // | `worlds.rs` | the list of worlds and their bounds |
-// | `simulation.rs` | deterministic simulation of long runs by a seed |
 // | `fuzz.rs` | a world generated from fuzzer input |
 
 pub mod fuzz;
@@ -34,7 +33,6 @@ mod history;
 pub mod liveness;
 pub mod properties;
 mod refinement;
-mod simulation;
 mod spec;
 mod worlds;
 

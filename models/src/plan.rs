@@ -1,7 +1,6 @@
-//! Saga definitions as plain data, which simulation trace files contain. The same plans serve orchestrated and
+//! Saga definitions as plain data, which a spec can contain. The same plans serve orchestrated and
 //! choreographed sagas.
 
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use quorate::id::NodeId;
@@ -10,7 +9,6 @@ use quorate::saga::{
     StepSet, TaskId, Version,
 };
 use quorate::time::Delay;
-use quorate_check::simulate::Rng;
 use serde::{Deserialize, Serialize};
 
 /// The timeout of an attempt.
@@ -84,39 +82,6 @@ impl Plan {
             .map(|(at, (kind, before))| (*kind, if at == 0 { &[][..] } else { &before[..] }))
             .collect();
         Self::of(&steps)
-    }
-
-    /// A random graph of up to seven steps: some before the pivot, some after it, each with random dependencies on earlier
-    /// ones.
-    #[must_use]
-    pub fn random(dice: &mut Rng, services: RangeInclusive<u64>) -> Self {
-        let (before, pivot, after) = (dice.between(1, 4), dice.per_mille(800), dice.between(0, 2));
-        let after = if pivot { after } else { 0 };
-        let steps = before + u64::from(pivot) + after;
-        let step = |at: u64| {
-            let kind = match at {
-                at if at < before => Kind::Compensatable,
-                at if at == before => Kind::Pivot,
-                _ => Kind::Retriable,
-            };
-            let least = if at > before { before } else { 0 };
-            let must = if at == before { 1000 } else { 400 };
-            let mut after: Vec<u64> = (least..at).filter(|_| dice.per_mille(must)).collect();
-            if at > before && after.is_empty() {
-                after.push(before);
-            }
-            PlanStep {
-                kind,
-                dependencies: after.into_iter().filter_map(|on| u8::try_from(on).ok()).collect(),
-                service: dice.between(*services.start(), *services.end()),
-                probed: dice.per_mille(500),
-                attempts: (
-                    u16::try_from(dice.between(1, 4)).unwrap_or(1),
-                    u16::try_from(dice.between(1, 6)).unwrap_or(1),
-                ),
-            }
-        };
-        Self { steps: (0..steps).map(step).collect(), has_deadline: dice.per_mille(400) }
     }
 
     /// The same plan, with each step changed by a function.

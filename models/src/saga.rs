@@ -13,7 +13,6 @@
 // | `coverage.rs` | phases, inputs and outcomes that coverage counts |
 // | `fuzz.rs`, `fuzz/` | fuzz targets: single machines, a whole world, decoders |
 // | `liveness.rs` | the liveness properties |
-// | `simulation.rs` | deterministic simulation of long runs with injected faults |
 // | `worlds.rs` | the portfolio of worlds and the bounds of each |
 // | `canonicalize.rs` | state-space reduction by canonical logs |
 // | `workflow.rs`, `workflow/` | the same for the engine of workflows |
@@ -29,7 +28,6 @@ pub mod liveness;
 pub mod properties;
 mod recovery;
 mod render;
-mod simulation;
 mod spec;
 pub mod workflow;
 pub(crate) mod worlds;

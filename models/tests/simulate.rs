@@ -16,11 +16,8 @@ use quorate_check::trace::{
     read,
 };
 use quorate_models::breaker::{self, BreakerSpec};
-use quorate_models::choreography::{self, ChoreographySpec};
 use quorate_models::commit::{self, CommitSpec};
-use quorate_models::paxos_commit::{self, PaxosCommitSpec};
 use quorate_models::raft::{self, RaftSpec};
-use quorate_models::saga::{self, SagaSpec};
 use quorate_models::tcc::{self, TccSpec};
 
 mod tasks;
@@ -73,20 +70,14 @@ fn the_hashes_of_a_few_seeds_are_pinned() {
         simulation(raft::protocol()),
         simulation(breaker::protocol()),
         simulation(commit::protocol()),
-        simulation(paxos_commit::protocol()),
         simulation(tcc::protocol()),
-        simulation(saga::protocol()),
-        simulation(choreography::protocol()),
     ];
     let hashes = simulations.map(|simulation| run(&*simulation, &plan(0..8, 1_000)).hash.to_string());
     let pinned = [
         "9f412ca7289d038b34143df395f4f9cc",
         "edc8f2c4520a601b4791cb79c0fd8e1c",
         "96a55eb9972534fc192c42eee9ce7c65",
-        "fde32a9e5b166e24465ef86ef17764c8",
         "3cf7cc9c59a035bcf926b7b06aa2c61c",
-        "ada61d0b09483baa401a70455f4693e0",
-        "f1ff9cbf18b8db2c9d1db8276f50189d",
     ];
     assert_eq!(hashes, pinned);
 }
@@ -94,13 +85,8 @@ fn the_hashes_of_a_few_seeds_are_pinned() {
 #[test]
 #[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn all_properties_hold_and_all_coverage_goals_are_reached() {
-    let simulations = [
-        simulation(raft::protocol()),
-        simulation(breaker::protocol()),
-        simulation(commit::protocol()),
-        simulation(saga::protocol()),
-        simulation(choreography::protocol()),
-    ];
+    let simulations =
+        [simulation(raft::protocol()), simulation(breaker::protocol()), simulation(commit::protocol())];
     for simulation in simulations {
         let seeds = 0..60;
         let report = run(&*simulation, &plan(seeds, 3_000));
@@ -367,10 +353,7 @@ fn a_spec_is_restored_from_a_trace_file() {
         assert_restored(seed, RaftSpec::sampled);
         assert_restored(seed, BreakerSpec::sampled);
         assert_restored(seed, CommitSpec::sampled);
-        assert_restored(seed, PaxosCommitSpec::sampled);
         assert_restored(seed, TccSpec::sampled);
-        assert_restored(seed, SagaSpec::sampled);
-        assert_restored(seed, ChoreographySpec::sampled);
     }
 }
 

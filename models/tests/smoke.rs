@@ -19,6 +19,8 @@ const EVENTS: u64 = 600;
 /// The protocols whose simulations do not number their requests. The first settles only if a transaction was decided; the
 /// properties of the others check each answer.
 const UNNUMBERED: [&str; 4] = ["commit-on-raft", "balancer", "health", "flights"];
+/// The protocols whose long runs are those of the generators of their family.
+const LEFT_TO_GENERATORS: [&str; 3] = ["choreography", "paxos-commit", "saga"];
 /// The state machines, whose clients are simulated on a whole cluster. Their seeds are costly, and their properties
 /// check each answer.
 const ON_A_CLUSTER: [&str; 10] = [
@@ -81,7 +83,10 @@ fn search_briefly(is_selected: fn(Level) -> bool) -> Vec<&'static str> {
 #[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn some_seeds_hold_heal_and_answer() {
     for protocol in protocols() {
-        let simulation = protocol.simulation.as_deref().expect("a simulation");
+        let Some(simulation) = protocol.simulation.as_deref() else {
+            assert!(LEFT_TO_GENERATORS.contains(&protocol.name), "{} has no simulation", protocol.name);
+            continue;
+        };
         let options = Options { events: EVENTS, ..Options::default() };
         let is_on_a_cluster = ON_A_CLUSTER.contains(&protocol.name);
         let seeds = 0..if is_on_a_cluster { SEEDS_ON_A_CLUSTER } else { SEEDS };

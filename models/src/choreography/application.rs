@@ -40,16 +40,10 @@ pub struct AllowedRequests {
 }
 
 /// A request to begin a saga.
-pub(super) fn begin_request(spec: &ChoreographySpec, serial: u64, saga: SagaId) -> Option<Request<()>> {
+fn begin_request(spec: &ChoreographySpec, saga: SagaId) -> Option<Request<()>> {
     let plan = spec.definition(saga)?;
     let (version, definition) = (plan.version(), plan.id());
-    Some(Request::Begin {
-        id: request_id(serial, saga, RequestKind::Begin),
-        saga,
-        definition,
-        version,
-        input: (),
-    })
+    Some(Request::Begin { id: request_id(0, saga, RequestKind::Begin), saga, definition, version, input: () })
 }
 
 /// The requests that a node may receive next.
@@ -100,7 +94,7 @@ fn initiator_requests(
     }
     let next = next_saga_id(machine, me);
     if next.0 <= menu.sagas {
-        requests.extend(begin_request(spec, 0, next));
+        requests.extend(begin_request(spec, next));
     }
     for (kept, standing) in machine.sagas().filter(|(kept, _)| kept.initiator == me) {
         let saga = kept.saga;
@@ -115,7 +109,7 @@ fn initiator_requests(
 }
 
 /// The next saga id that an initiator may use.
-pub(super) fn next_saga_id(machine: &Participant<()>, me: NodeId) -> SagaId {
+fn next_saga_id(machine: &Participant<()>, me: NodeId) -> SagaId {
     let kept = machine.sagas().filter(|(kept, _)| kept.initiator == me).map(|(kept, _)| kept.saga.0 + 1);
     SagaId(kept.max().unwrap_or(1).max(machine.forgotten_below(me).0))
 }
@@ -159,7 +153,7 @@ pub(super) fn reported_stuck_steps(
 /// The resolutions that an operator may report for a stuck step without contradicting what has happened.
 /// `back` says whether the saga is compensating. The operator may do or undo the step by hand, which is then
 /// final.
-pub(super) fn truthful_resolutions(
+fn truthful_resolutions(
     past: &SagaHistory,
     plan: &Definition,
     back: bool,
@@ -173,7 +167,7 @@ pub(super) fn truthful_resolutions(
 }
 
 /// The answers that the application may give for a key.
-pub(super) fn possible_answers(
+fn possible_answers(
     menu: &AllowedRequests,
     past: &SagaHistory,
     plan: &Definition,

@@ -356,7 +356,7 @@ fn observe_forgotten(
 }
 
 /// The participants of a saga, as a bit mask.
-pub(super) fn participant_bits(plan: &Definition, saga: GlobalSagaId) -> u64 {
+fn participant_bits(plan: &Definition, saga: GlobalSagaId) -> u64 {
     plan.steps().iter().fold(node_bit(saga.initiator), |all, step| all | node_bit(step.service))
 }
 

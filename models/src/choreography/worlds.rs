@@ -34,7 +34,6 @@ pub fn protocol() -> Protocol {
         .standard("concurrent", "one saga of each participant, at the same time", concurrent)
         .standard("long-log", "a log that is compacted while a saga runs", long_log)
         .liveness("settles", "a saga that ends, or is reported as stuck without any answers", settles)
-        .simulated(ChoreographySpec::sampled)
 }
 
 /// The baseline that most worlds modify: one saga, in which steps up to the pivot may be refused and no

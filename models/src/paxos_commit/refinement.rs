@@ -14,10 +14,9 @@ use crate::refinement::Refinement;
 impl Refinement for PaxosCommitSpec {
     type Work = u8;
 
-    /// Transaction Commit has no read-only votes, so worlds with them are exempt. So are simulations
-    /// (recognised by their unbounded ballots), which generate read-only votes whatever `votes` lists.
+    /// Transaction Commit has no read-only votes, so worlds with them are exempt.
     fn must_refine(&self) -> bool {
-        self.ballots.is_some() && !self.votes.contains(&Vote::ReadOnly)
+        !self.votes.contains(&Vote::ReadOnly)
     }
 
     fn transactions(history: &History) -> impl Iterator<Item = TxId> {

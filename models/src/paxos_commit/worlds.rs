@@ -22,7 +22,6 @@ pub fn protocol() -> Protocol {
         .standard("majority-first", "votes sent to a majority at first", majority_first)
         .standard("forgetting", "resends, inquiries of acceptors, and forgetting", forgetting)
         .liveness("majority", "one of three acceptors has failed for good", a_majority)
-        .simulated(PaxosCommitSpec::sampled)
 }
 
 type Setup = (PaxosCommitSpec, Limits);

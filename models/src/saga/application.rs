@@ -38,16 +38,10 @@ pub struct AllowedRequests {
 }
 
 /// A request to begin a saga.
-pub(super) fn begin_request(spec: &SagaSpec, serial: u64, saga: SagaId) -> Option<Request<Input>> {
+fn begin_request(spec: &SagaSpec, saga: SagaId) -> Option<Request<Input>> {
     let definition = spec.definition(saga)?;
     let (version, definition) = (definition.version(), definition.id());
-    Some(Request::Begin {
-        id: request_id(serial, saga, RequestKind::Begin),
-        saga,
-        definition,
-        version,
-        input: 7,
-    })
+    Some(Request::Begin { id: request_id(0, saga, RequestKind::Begin), saga, definition, version, input: 7 })
 }
 
 /// The requests that the orchestrator's application may send next.
@@ -71,7 +65,7 @@ pub(super) fn orchestrator_requests(
         machine.config().definitions.iter().any(|of| shape(of) == shape(plan))
     };
     if next.0 <= menu.sagas && spec.definition(next).as_ref().is_some_and(same) {
-        requests.extend(begin_request(spec, 0, next));
+        requests.extend(begin_request(spec, next));
     }
     for saga in (1..=menu.sagas).map(SagaId) {
         let Some(standing) = known(saga) else { continue };
@@ -96,7 +90,7 @@ pub(super) fn orchestrator_requests(
 }
 
 /// The resolutions that a truthful operator may report for a stuck step.
-pub(super) fn truthful_resolutions(
+fn truthful_resolutions(
     past: &SagaHistory,
     plan: &Definition,
     standing: &SagaState<Input>,

@@ -35,8 +35,7 @@ pub fn protocol() -> Protocol {
         .world("deadline", "a deadline that starts again after a crash", deadline)
         .world("workflow-deadline", "a workflow whose deadline passes at any moment", deadlines::world)
         .world("last-step-deadline", "the same, without a pivot", deadlines::without_pivot)
-        .cross_checked("executors")
-        .simulated(SagaSpec::sampled);
+        .cross_checked("executors");
     super::workflow::add_worlds(protocol)
 }
 
