@@ -346,7 +346,10 @@ fn disturb<M: Main<Work, Cell: Clone>>(site: &mut Site<M>, slow: Option<Slot>, o
                     _ => site.complete(job, outside.dice.one_in(4), outside),
                 }
             }
-            if !outside.dice.one_in(4) {
+            if let Some(records) = site.records_until_copied_receipt().filter(|_| outside.dice.one_in(3)) {
+                site.process.write_pending(records);
+                site.process.crash_after = Some(0);
+            } else if !outside.dice.one_in(4) {
                 site.flush(outside);
             }
         }

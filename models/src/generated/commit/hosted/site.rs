@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use quorate::commit::{Config, Message, Mode, Outcome, TxId, coordinator, participant};
+use quorate::durable::Record;
 use quorate::id::{NodeId, RequestId};
 use quorate::internal::commit::{
     Action, AfterReport, Call, CallLimits, Catalog, Dispatcher, Host, Main, Notice, Owner, Request, Roster,
@@ -173,6 +174,17 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
             outside.states.extend(is_discarded.then_some("finished work is discarded"));
         }
         *self = Self::start(self.setup.clone(), disk, outside);
+    }
+
+    /// If a compaction of receipts has made a copy that is not durable yet, the number of pending records up to
+    /// and including it. A crash at a random effect would hardly ever fall between the copy and the discard.
+    pub(super) fn records_until_copied_receipt(&self) -> Option<usize> {
+        let pending = self.process.context.pending.iter();
+        let records =
+            pending.filter_map(|it| if let Effect::Persist(record) = it { Some(record) } else { None });
+        let appends = Vec::from_iter(records.map(|it| matches!(it, Record::Append { log: RECEIPTS, .. })));
+        // Each new receipt is followed by its vote, so the second of two adjacent receipts is a copy.
+        appends.windows(2).position(|pair| pair == [true, true]).map(|first| first + 2)
     }
 
     /// Reports how far the compaction of receipts has got on the disk from which this node will restart.
