@@ -210,7 +210,9 @@ impl<M: Explorable> MachineActor<M> {
                         state.loop_back();
                     }
                 }
-                Output::Notify(notice) if (self.is_retained)(&notice) => state.retain(notice, self.notice_copies),
+                Output::Notify(notice) if (self.is_retained)(&notice) => {
+                    state.retain(notice, self.notice_copies)
+                }
                 Output::Notify(_) => {}
                 Output::Load { log, from, upto } => state.read(log, from..=upto),
             }

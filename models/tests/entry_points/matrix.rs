@@ -58,7 +58,7 @@ const ENTRY_POINTS: &[EntryPoint] = &[
     ("check", &[], |spec| check(spec, &["check"])),
     ("check of a safety world", SEARCH, |spec| check(spec, &["check", "--world", "world"])),
     ("check of a liveness world", LIVENESS, |spec| check(spec, &["check", "--world", "liveness"])),
-    ("check by stateright", SEARCH, |spec| check(spec, &["check", "--engine", "stateright"])),
+    ("check by stateright", &[], |spec| check(spec, &["check", "--engine", "stateright"])),
     ("simulate", SIMULATION, |spec| {
         eprintln!("{}", command(&simulated(spec), &["simulate", "--seeds", "0..2", "--events", "200"]));
     }),
@@ -94,17 +94,17 @@ fn a_false_claim_fails_or_is_named_as_not_judged() {
 }
 
 #[test]
-fn numbered_requests_without_a_limit_are_named_as_not_judged() {
-    if env::var_os(IS_CHILD).is_some() {
-        let limits = Limits::faults(2, 0, 0);
-        quorate_check::assert_all_hold(Flaw::IsDiskless, limits);
-        quorate_check::assert_all_hold_with_stateright(Flaw::IsDiskless, limits);
-        let registry = Registry::of_world("courier", Flaw::IsDiskless, limits);
-        assert_check(&*registry.protocols[0].checks[0]);
-        return;
+fn numbered_requests_without_a_limit_fail_each_search() {
+    let limits = Limits::faults(2, 0, 0);
+    let registry = Registry::of_world("courier", Flaw::IsDiskless, limits);
+    let failures = [
+        failure(|| quorate_check::assert_all_hold(Flaw::IsDiskless, limits)),
+        failure(|| quorate_check::assert_all_hold_with_stateright(Flaw::IsDiskless, limits)),
+        failure(|| assert_check(&*registry.protocols[0].checks[0])),
+    ];
+    for text in failures {
+        assert!(text.as_ref().is_some_and(|text| text.contains("set `Limits::requests`")), "{text:?}");
     }
-    let output = output_of_child();
-    assert_eq!(output.matches("NOT JUDGED: later requests").count(), 3, "{output}");
 }
 
 /// Runs the calling test in another process, and returns its standard error.

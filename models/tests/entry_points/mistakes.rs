@@ -1,6 +1,5 @@
 //! Unusual and mistaken specs, whose check must not begin elsewhere in silence, hang, or print a trace that misleads.
 
-use std::env;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -12,26 +11,18 @@ use quorate_check::world::{Action, ActionOf, Rules};
 use quorate_check::{assert_all_hold, assert_walks_hold};
 
 use super::failure;
-use super::matrix::{IS_CHILD, output_of_child};
 
 #[test]
-fn a_start_or_a_prologue_that_is_cut_short_is_named() {
+fn a_start_or_a_prologue_that_is_cut_short_fails_the_check() {
     let cases = [
         (Oddity::StartsBeyondItsBound, "a first start of n0, which exceeds the bound \"count\""),
         (Oddity::PrologueBeyondItsBound, "prologue, because its next action exceeds the bound \"count\""),
         (Oddity::ImpossiblePrologue, "prologue, because its next action is impossible"),
         (Oddity::EndlessPrologue, "prologue, because it has over 256 actions"),
     ];
-    if env::var_os(IS_CHILD).is_some() {
-        // Some of these worlds are vacuous. The message of their failure then has the line.
-        for (oddity, _) in cases {
-            failure(|| quorate_check::assert_all_hold(oddity, Limits::faults(2, 0, 0)));
-        }
-        return;
-    }
-    let output = output_of_child();
-    for (_, words) in cases {
-        assert_eq!(output.matches(words).count(), 1, "{words:?} in {output}");
+    for (oddity, words) in cases {
+        let text = failure(|| assert_all_hold(oddity, Limits::faults(2, 0, 0))).expect(words);
+        assert!(text.starts_with("VIOLATED: the ") && text.contains(words), "{words:?} in {text}");
     }
 }
 

@@ -213,6 +213,11 @@ impl Spec for Sketch {
         (*self == Self::CountsRounds && clerk.count > 3).then_some("rounds")
     }
 
+    /// The summaries of these checks must name what the waivers let pass.
+    fn waivers(&self) -> &[Waiver] {
+        &[Waiver::EndingRequests, Waiver::SkippedClaims]
+    }
+
     fn loses_messages(&self) -> bool {
         false
     }

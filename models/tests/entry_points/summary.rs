@@ -63,7 +63,14 @@ fn a_report_is_summarised_only_once() {
 
 #[test]
 fn a_timer_that_may_not_expire_counts_as_withheld() {
-    let check = || quorate_check::assert_all_hold(Flaw::WithholdsTimer, courier::limits());
+    let check = || {
+        explore::run(
+            Rules::new(Flaw::WithholdsTimer, courier::limits()),
+            &RunOptions::default(),
+            &Progress::default(),
+        )
+        .assert_holds()
+    };
     let Some(output) = printed(check) else { return };
     assert!(output.contains("bounds that withheld actions: can_expire, "), "{output}");
 }
@@ -129,7 +136,10 @@ fn a_summary_says_if_steps_were_compared_only_under_swaps() {
 
 #[test]
 fn a_summary_reports_a_merge_in_the_ledger() {
-    let Some(output) = printed(|| quorate_check::assert_all_hold(Sketch::HeldDebits, requests(1))) else {
+    let rules = Rules::new(Sketch::HeldDebits, requests(1));
+    let Some(output) =
+        printed(|| explore::run(rules, &RunOptions::default(), &Progress::default()).assert_holds())
+    else {
         return;
     };
     assert!(output.contains("waited for one fsync were merged"), "{output}");
@@ -158,7 +168,7 @@ fn the_terminal_and_both_reports_show_the_same_scope() {
     let [markdown, html] = ["summary.md", "report.html"].map(|name| folder.path().join(name));
     let files = ["--markdown", markdown.to_str().unwrap(), "--html", html.to_str().unwrap()];
     let registry = Registry::of_world("batch", Sketch::Postpones, requests(2));
-    let terminal = command(&registry, &[&["check", "--engine", "stateright"], &files[..]].concat());
+    let terminal = command(&registry, &[&["check", "--world", "world"], &files[..]].concat());
     for text in [terminal, fs::read_to_string(markdown).unwrap(), fs::read_to_string(html).unwrap()] {
         for words in ["the claim", "withheld actions: crashes, requests", "NOT JUDGED", "the batch ends"] {
             assert!(text.contains(words), "{words:?} is missing in\n{text}");

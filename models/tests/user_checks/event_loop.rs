@@ -1,9 +1,12 @@
 //! A world does what the event loop does, and a failure says where the two differ.
 
 mod clocks;
+mod freedoms;
 mod hashes;
 mod messages;
 mod raft;
+mod scenario;
+mod unjudged;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

@@ -168,10 +168,11 @@ fn limits(in_flight: u64) -> Limits {
 }
 
 /// Each way in which a test can check a world.
-const ENTRY_POINTS: [fn(Bells, Limits); 3] = [assert_all_hold, assert_all_hold_with_stateright, |spec, limits| {
-    let world: &dyn Check = &WorldCheck::new("bells", "world", "", move |_| (spec.clone(), limits));
-    world.assert_holds(&RunOptions::default());
-}];
+const ENTRY_POINTS: [fn(Bells, Limits); 3] =
+    [assert_all_hold, assert_all_hold_with_stateright, |spec, limits| {
+        let world: &dyn Check = &WorldCheck::new("bells", "world", "", move |_| (spec.clone(), limits));
+        world.assert_holds(&RunOptions::default());
+    }];
 
 #[track_caller]
 fn assert_panics(check: impl FnOnce(), words: &[&str]) {

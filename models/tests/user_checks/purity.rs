@@ -138,7 +138,8 @@ pub(crate) fn limits() -> Limits {
 
 #[test]
 fn a_step_that_depends_on_the_order_of_a_hash_set_is_found() {
-    let engines: [fn(Draw, Limits); 3] = [assert_all_hold, assert_all_hold_with_stateright, assert_check_holds];
+    let engines: [fn(Draw, Limits); 3] =
+        [assert_all_hold, assert_all_hold_with_stateright, assert_check_holds];
     for engine in engines {
         engine(Draw::SOUND, limits());
         for pick in [Pick::FirstOfNewSet, Pick::FirstOfStoredSet] {

@@ -17,7 +17,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use super::counts::Counts;
 use super::guard::SymmetryGuard;
 use super::reached::ReachedProperties;
-use super::visited::{BudgetCombinations, Visit, Visited};
+use super::visited::{BudgetCombinations, RecentWorlds, Visit, Visited};
 use crate::engine::Progress;
 use crate::erased::{AnyRules, AnyWorld, Move};
 use crate::world::{Outline, Spent, Withheld};
@@ -52,6 +52,13 @@ struct PendingWorld {
     fingerprint: u64,
     path: Arc<PathLink>,
     depth: u32,
+}
+
+/// What a worker keeps from one expansion to the next.
+struct Scratch {
+    /// The successors of the current world. `None` stands for a known one.
+    moves: Vec<Option<AnyWorld>>,
+    recent: RecentWorlds,
 }
 
 /// Stops the search if a worker panics. Otherwise the other workers would wait forever for it to finish its
@@ -123,14 +130,14 @@ impl<'a> Search<'a> {
         let _others = StopOnPanic(self);
         let mut here = Vec::new();
         let mut elsewhere: Vec<(usize, PendingWorld)> = Vec::new();
-        let mut moves = Vec::new();
+        let mut scratch = Scratch { moves: Vec::new(), recent: RecentWorlds::new() };
         while let Some(layer) = self.take_batch(&mut here) {
             let mut since = 0;
             while let Some(waiting) = here.pop() {
                 if self.is_stopped() {
                     break;
                 }
-                self.expand(&waiting, layer, &mut moves, &mut here, &mut elsewhere);
+                self.expand(&waiting, layer, &mut scratch, &mut here, &mut elsewhere);
                 since += 1;
                 if since >= SHARE_INTERVAL {
                     since = 0;
@@ -188,13 +195,18 @@ impl<'a> Search<'a> {
     }
 
     /// Whether `visit` would return `None` for the world with this outline.
-    fn is_known(&self, outline: &Outline<'_>) -> bool {
-        let fingerprint = if self.fingerprints_budgets {
-            outline.fingerprint()
-        } else {
-            outline.fingerprint_without_faults()
-        };
-        self.visited.contains(fingerprint, &outline.spent)
+    fn is_known(&self, outline: &Outline<'_>, recent: &RecentWorlds) -> bool {
+        let whole = outline.fingerprint();
+        if recent.contains(whole) {
+            return true;
+        }
+        let fingerprint =
+            if self.fingerprints_budgets { whole } else { outline.fingerprint_without_faults() };
+        let is_known = self.visited.contains(fingerprint, &outline.spent);
+        if is_known {
+            recent.insert(whole);
+        }
+        is_known
     }
 
     /// The layer in which a world is expanded: the total number of faults spent, or 0 if layers are not in
@@ -210,7 +222,7 @@ impl<'a> Search<'a> {
         &self,
         waiting: &PendingWorld,
         layer: usize,
-        moves: &mut Vec<Option<AnyWorld>>,
+        Scratch { moves, recent }: &mut Scratch,
         here: &mut Vec<PendingWorld>,
         elsewhere: &mut Vec<(usize, PendingWorld)>,
     ) {
@@ -229,7 +241,12 @@ impl<'a> Search<'a> {
         self.reached.note(self.rules, world);
         let mut count = self.counts.local();
         count.count_expanded(*depth);
-        self.rules.new_successors(world, &|outline| self.is_known(outline), moves, &mut count.withheld);
+        self.rules.new_successors(
+            world,
+            &|outline| self.is_known(outline, recent),
+            moves,
+            &mut count.withheld,
+        );
         count.states += moves.len() as u64;
         drop(count);
         for (number, next) in (0..).zip(moves.drain(..)) {
@@ -238,6 +255,9 @@ impl<'a> Search<'a> {
             else {
                 continue;
             };
+            if self.fingerprints_budgets {
+                recent.insert(next.fingerprint);
+            }
             match self.layer(&next.world) {
                 same if same == layer => here.push(next),
                 other => elsewhere.push((other, next)),

@@ -1,6 +1,7 @@
 //! The set of visited worlds. For each fingerprint, it stores a bit set of the combinations of fault counters
 //! (duplicates, crashes, ticks, wrong starts) with which that world was reached.
 
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::{Mutex, PoisonError};
@@ -90,6 +91,32 @@ type Shard = HashMap<u64, u32, BuildHasherDefault<IdentityHasher>>;
 pub(super) struct Visited {
     shards: Vec<Mutex<Shard>>,
     combinations: Option<BudgetCombinations>,
+}
+
+/// The fingerprints, with fault counters, of some worlds that one worker has recently found in the visited set.
+///
+/// A look-up in that set takes a lock and usually misses the processor's cache. A depth-first search mostly meets worlds
+/// that it has seen a moment ago, so this small table answers most look-ups.
+pub(super) struct RecentWorlds(Box<[Cell<u64>]>);
+
+impl RecentWorlds {
+    const SLOTS: usize = 1 << 15;
+
+    pub(super) fn new() -> Self {
+        Self(vec![Cell::new(0); Self::SLOTS].into())
+    }
+
+    pub(super) fn contains(&self, print: u64) -> bool {
+        self.slot(print).get() == print
+    }
+
+    pub(super) fn insert(&self, print: u64) {
+        self.slot(print).set(print);
+    }
+
+    fn slot(&self, print: u64) -> &Cell<u64> {
+        &self.0[usize::try_from(print % Self::SLOTS as u64).unwrap_or(0)]
+    }
 }
 
 /// Whether a world has to be expanded.

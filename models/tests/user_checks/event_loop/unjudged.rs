@@ -1,0 +1,205 @@
+//! What a check could have judged, but did not, fails it unless the spec waives it.
+
+use std::sync::atomic::{AtomicU8, Ordering};
+
+use quorate_check::actor::MachineActor;
+use quorate_check::check::{Protocol, RunOptions};
+use quorate_check::cli::Screen;
+use quorate_check::liveness::LeadsTo;
+use quorate_check::prelude::*;
+use quorate_check::stateright::actor::ActorModel;
+use quorate_check::stateright::{Checker, Expectation, Model};
+use quorate_check::world::{Action, Rules};
+use quorate_check::{assert_all_hold, assert_walks_hold, fuzz};
+
+use super::assert_fails;
+use super::scenario::{
+    CLAIM, Letter, NOVEL, PEER, Puppet, SCENARIO, SOON, Scenario, Step, claim, count_at, limits,
+};
+
+const ENDLESS: Limits = Limits {
+    in_flight: Some(4),
+    duplicates: Some(0),
+    requests: None,
+    crashes: Some(0),
+    ticks: None,
+    drift: None,
+    wrong_starts: None,
+};
+
+fn is_flushed() -> LeadsTo<Scenario> {
+    let has_batch = |world: &World<Scenario>| count_at(world, 0) > 0;
+    LeadsTo { name: CLAIM, from: has_batch, to: |world| count_at(world, 0) == 0, allowed_forever: |_| true }
+}
+
+/// Each request postpones the timer that flushes a batch.
+const STARVES: Scenario = Scenario {
+    step: |puppet, input, cx| match input {
+        Input::Request(_) => {
+            puppet.count = 1;
+            cx.set_timer(0, SOON);
+        }
+        Input::Timer(_) => puppet.count = 0,
+        _ => {}
+    },
+    leads_to: || vec![is_flushed()],
+    ..SCENARIO
+};
+
+#[test]
+fn a_limit_of_requests_does_not_hide_starvation() {
+    assert_fails(
+        || assert_all_hold(STARVES, limits(3, 0)),
+        &["can go on for ever", "Waiver::EndingRequests"],
+    );
+    assert_all_hold(Scenario { waivers: &[Waiver::EndingRequests], ..STARVES }, limits(3, 0));
+    let leads_to =
+        || vec![LeadsTo { allowed_forever: |it| !matches!(it, Action::Request(..)), ..is_flushed() }];
+    assert_all_hold(Scenario { leads_to, ..STARVES }, limits(3, 0));
+}
+
+#[test]
+fn a_bound_does_not_end_the_heartbeats_that_starve_a_timer() {
+    let heartbeats = Scenario {
+        step: |puppet, input, cx| match input {
+            Input::Start | Input::Timer(1) if puppet.me != PEER => {
+                puppet.count += 1;
+                cx.set_timer(0, SOON);
+                cx.set_timer(1, SOON);
+            }
+            Input::Timer(_) => {
+                puppet.count = 0;
+                cx.cancel_timer(1);
+            }
+            _ => {}
+        },
+        count_max: 3,
+        ..STARVES
+    };
+    assert_fails(
+        || assert_all_hold(heartbeats.clone(), ENDLESS),
+        &["beyond: count", "Waiver::BoundedFairness"],
+    );
+    assert_all_hold(Scenario { waivers: &[Waiver::BoundedFairness], ..heartbeats }, ENDLESS);
+}
+
+#[test]
+fn a_lone_safety_world_does_not_pass_over_a_leads_to() {
+    let protocol = |scenario: Scenario| {
+        Protocol::new("batch", "").world("safe", "", move |_| (scenario.clone(), ENDLESS))
+    };
+    let status = |scenario: &Scenario, options: &[&str]| {
+        let (mut output, mut errors) = (Vec::new(), Vec::new());
+        let arguments = ["models", "check"].iter().chain(options).map(Into::into);
+        let registry = Registry::new("models", vec![protocol(scenario.clone())]);
+        cli::run(&registry, arguments, &mut Screen::plain(&mut output, &mut errors))
+    };
+    let waived = Scenario { waivers: &[Waiver::SkippedClaims], ..STARVES };
+    assert_eq!(
+        [status(&STARVES, &[]), status(&STARVES, &["--world", "safe"]), status(&waived, &[])],
+        [2, 0, 0]
+    );
+    let assert_world = |scenario| drop(protocol(scenario).checks[0].assert_holds(&RunOptions::default()));
+    assert_fails(|| assert_world(STARVES), &["NOT JUDGED", CLAIM, "Waiver::SkippedClaims"]);
+    assert_world(waived);
+}
+
+const TOGGLES: Scenario =
+    Scenario { step: |puppet, _, _| puppet.count ^= 1, properties: || claim(|_| true), ..SCENARIO };
+
+#[test]
+fn a_budget_of_wrong_starts_needs_a_wrong_disk() {
+    let limits = Limits { wrong_starts: Some(1), ..limits(2, 0) };
+    assert_fails(|| assert_all_hold(TOGGLES, limits), &["Spec::wrong_start"]);
+    assert_fails(|| drop(assert_walks_hold(TOGGLES, limits, 0..2, 9)), &["Spec::wrong_start"]);
+}
+
+#[test]
+fn a_waiver_for_walks_does_not_apply_to_a_search() {
+    let premise = || vec![Property::always(CLAIM, |_| true).with_premise(|seen, _| !seen.outputs.is_empty())];
+    let goal = || vec![Property::sometimes(CLAIM, |world| count_at(world, 0) > 1)];
+    for properties in [premise, goal] as [fn() -> _; 2] {
+        let unmet = Scenario { properties, ..TOGGLES };
+        assert_fails(
+            || drop(assert_walks_hold(unmet.clone(), ENDLESS, 0..2, 9)),
+            &[CLAIM, "Waiver::UnmetInWalks"],
+        );
+        let waived = Scenario { waivers: &[Waiver::UnmetInWalks], ..unmet };
+        assert_walks_hold(waived.clone(), ENDLESS, 0..2, 9);
+        assert_fails(|| assert_all_hold(waived, ENDLESS), &[CLAIM]);
+    }
+}
+
+#[test]
+fn a_fuzz_target_fails_if_its_clock_cannot_move() {
+    let timed = Scenario { step: |puppet, _, cx| puppet.count ^= u8::from(cx.now().0 == 0), ..TOGGLES };
+    let run = |scenario| fuzz::world(&Rules::new(scenario, ENDLESS), &[0; 16]);
+    assert!(run(timed.clone()).unwrap_err().contains("Waiver::FrozenClock"));
+    assert!(run(Scenario { waivers: &[Waiver::FrozenClock], ..timed }).is_ok());
+}
+
+#[test]
+fn a_message_with_an_older_form_is_a_gap() {
+    let novel =
+        Scenario { step: |puppet, _, cx| cx.send(NodeId(1 - puppet.me.0), Letter::Plain(NOVEL)), ..TOGGLES };
+    assert_fails(|| assert_all_hold(novel.clone(), limits(1, 0)), &["Waiver::OlderPeers"]);
+    assert_all_hold(Scenario { waivers: &[Waiver::OlderPeers], ..novel }, limits(1, 0));
+}
+
+#[test]
+fn one_impure_step_is_noticed_far_from_the_start() {
+    static CALLS: AtomicU8 = AtomicU8::new(0);
+    let step: Step = |puppet, input, cx| match input {
+        Input::Request(_) if puppet.count < 60 => {
+            puppet.count += 1;
+            cx.send(PEER, Letter::Plain(0));
+        }
+        Input::Message { .. } if puppet.count == 50 => {
+            puppet.recovered = CALLS.fetch_add(1, Ordering::Relaxed) % 2
+        }
+        Input::Message { .. } => puppet.count += 1,
+        _ => {}
+    };
+    let words = ["are deterministic", "n1 gives different results for Message", "count: 50"];
+    assert_fails(|| assert_all_hold(Scenario { step, ..TOGGLES }, ENDLESS), &words);
+}
+
+fn actor(step: Step) -> MachineActor<Puppet> {
+    let scenario = Scenario { step, ..SCENARIO };
+    MachineActor::new(move |me, disk| scenario.recover(me, disk, 0))
+        .with_requests(|state| Vec::from_iter((state.machine().count < 2).then_some(0)))
+        .with_notices(|_| true)
+}
+
+/// Whether stateright finds a state in which `actor` has emitted two notices.
+fn emits_two_notices(actor: MachineActor<Puppet>) -> bool {
+    let model = ActorModel::new((), ()).actor(actor);
+    let model =
+        model.property(Expectation::Always, CLAIM, |_, it| it.actor_states[0].storage().notices().len() < 2);
+    model.checker().spawn_bfs().join().discovery(CLAIM).is_some()
+}
+
+#[test]
+fn an_actor_shows_a_repeated_notice_and_a_partial_load() {
+    assert!(emits_two_notices(actor(|puppet, _, cx| {
+        puppet.count += 1;
+        cx.notify(7);
+    })));
+    assert!(emits_two_notices(actor(|puppet, input, cx| match input {
+        Input::Start => {
+            puppet.count = 2;
+            (1..=2).for_each(|index| cx.persist(Record::append(LogId(0), index, 0)));
+            cx.load(LogId(0), 1, 2);
+        }
+        Input::Loaded { entries, .. } if entries.len() == 1 =>
+            [1, 2].into_iter().for_each(|it| cx.notify(it)),
+        _ => {}
+    })));
+}
+
+#[test]
+fn an_actor_reads_the_clock_only_if_it_may_be_frozen() {
+    let timed = || actor(|puppet, _, cx| puppet.count = u8::from(cx.now().0 == 0));
+    assert_fails(|| drop(ActorModel::new((), ()).actor(timed()).init_states()), &["with_frozen_clock"]);
+    assert!(!emits_two_notices(timed().with_frozen_clock()));
+}
