@@ -48,6 +48,9 @@ pub(crate) const RAFT_WITH_IDENTITY: &[Waiver] = own![FrozenClock, OversizedStep
 /// multiply the states. Steps must be safe without it too, and it would hide their bugs after a wrong start.
 pub(crate) const ON_RAFT: &[Waiver] = own![FrozenClock, OversizedSteps, Admission];
 
+/// As `ON_RAFT`. With three nodes, the limit on messages in flight ends the prologue early, and the search starts from there.
+pub(crate) const REPLICATED: &[Waiver] = own![FrozenClock, OversizedSteps, Admission, Waiver::BoundedStart];
+
 /// Nothing says that the code of an application is pure.
 pub(crate) const APPLICATION_ON_RAFT: &[Waiver] = shared![FrozenClock, OversizedSteps, Admission];
 

@@ -330,8 +330,9 @@ pub(crate) struct StepFacts {
     /// A request was of the variant that `Machine::damage_request` returns.
     pub(crate) has_reported_damage: bool,
     pub(crate) offers_wrong_start: bool,
-    /// A bound of the spec withheld the first start of a node.
+    /// A bound withheld the first start of a node, or an action of the prologue.
     pub(crate) has_bounded_start: bool,
+    /// The prologue is too long, or has an impossible action.
     pub(crate) has_cut_prologue: bool,
 }
 

@@ -21,7 +21,7 @@ const KINDS_ARE_CHECKED: &str = "each `Property` is an `always` or a `sometimes`
 const PEERS_ARE_ALIKE: &str = "no message has another form for older peers";
 const DISK_FAULTS_OCCUR: &str = "the requests about free space and corruption are made";
 const WRONG_STARTS_OCCUR: &str = "the budget of wrong starts can be spent";
-const STARTS_FIT: &str = "the first start of each node is within the bounds";
+const STARTS_FIT: &str = "the first starts and the prologue are within the bounds";
 const PROLOGUE_ENDS: &str = "the prologue runs to its end";
 const REQUESTS_ARE_COUNTED: &str = "requests that depend on their count are counted";
 const REQUESTS_CAN_GO_ON: &str = "the requests that a `LeadsTo` allows for ever can go on for ever";
@@ -195,11 +195,9 @@ fn remedy_for_omission(gap: &str) -> Option<&'static str> {
             "describe the wrong disk in `Spec::wrong_start`, and allow it in `Spec::survives_wrong_start`, or unset \
              `Limits::wrong_starts`"
         }
-        STARTS_FIT => {
-            "raise the bound in `Spec::exceeded_bound`, or return `Waiver::BoundedStart` from `Spec::waivers`"
-        }
+        STARTS_FIT => "raise that bound, or return `Waiver::BoundedStart` from `Spec::waivers`",
         PROLOGUE_ENDS => {
-            "raise the bound that withholds its action, or return `None` from `Spec::prologue` earlier"
+            "return one of the offered actions from `Spec::prologue`, and `None` after at most 256"
         }
         REQUESTS_ARE_COUNTED => {
             "`Spec::requests` reads `spent().requests`, which stays 0 in a search without a limit: set `Limits::requests`"

@@ -161,6 +161,13 @@ fn observe_entry(
             }
             Ok(())
         }
+        // The application has acknowledged the end, so it knows the end even if this crash loses the notice.
+        Entry::Event { saga, event: Fact::EndAcknowledged } if matches!(seen.event, Event::Crashed) => {
+            if let Some(past) = history.saga_mut(*saga) {
+                past.notified_of_end |= node_bit(seen.node);
+            }
+            Ok(())
+        }
         Entry::Event { saga, event } => match history.saga_mut(*saga).zip(spec.definition(saga.saga)) {
             Some((past, plan)) => observe_step_outcome(past, plan, *event),
             None => Ok(()),

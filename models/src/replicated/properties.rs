@@ -263,7 +263,8 @@ impl History {
             self.reached.extend(goals.filter(|_| self.requests > spec.prepared));
         }
         let calls = self.calls.keys().filter(|(node, _)| *node == seen.node).count();
-        ensure(calls == seen.after.status().pending, ANSWERED)?;
+        // A crash can lose an answer that the machine has already given.
+        ensure(calls == seen.after.status().pending || matches!(seen.event, Event::Crashed), ANSWERED)?;
         ensure(seen.after.check().is_ok(), INVARIANTS)?;
         if spec.checks_backups {
             operating::check_backups(seen)?;

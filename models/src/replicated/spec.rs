@@ -182,7 +182,7 @@ impl Spec for ReplicatedSpec {
     }
 
     fn waivers(&self) -> &[Waiver] {
-        waivers::ON_RAFT
+        waivers::REPLICATED
     }
 
     /// Begins with replicas that have registered with each other.

@@ -1,7 +1,7 @@
 //! The safety properties of TCC (try, confirm, cancel).
 
 use quorate::commit::tcc::{Message, coordinator, service};
-use quorate::commit::{Outcome, TxId, Vote};
+use quorate::commit::{Outcome, TxId, Vote, participant};
 use quorate::either::{Either, Notice};
 use quorate::id::NodeId;
 use quorate::ledger::Output;
@@ -180,6 +180,7 @@ fn is_late_try(seen: &TccObservation<'_>, history: &History) -> bool {
 pub(super) fn observe(seen: &TccObservation<'_>, history: &mut History) -> Result<(), &'static str> {
     match &seen.event {
         Event::Requested(request) => on_request(seen, request, history),
+        Event::Crashed => note_lost_expiries(seen, history),
         Event::Recovered => {
             ensure(has_promises(seen, history), PROMISES_SURVIVE)?;
             if let Either::Right(service) = seen.after {
@@ -338,4 +339,16 @@ fn check_reservation_kept(
     let told =
         history.branch(seen.node, *tx).is_some_and(|branch| branch.instruction != Instruction::Nothing);
     if alone && reserved && !told { Err(RESERVATION_KEPT) } else { Ok(()) }
+}
+
+/// Exempts the branches whose expiry the crash has made durable. It may have lost the notice from which the history
+/// would learn that.
+fn note_lost_expiries(seen: &Observation<'_, TccSpec>, history: &mut History) {
+    for (_, entry) in seen.durable.iter().flat_map(|record| record.appended()) {
+        if let Either::Right(participant::Entry::Prepared { tx, heuristic: Some(_), .. }) = entry
+            && let Some(branch) = history.branch_mut(seen.node, *tx)
+        {
+            branch.exempt = true;
+        }
+    }
 }

@@ -48,7 +48,7 @@ pub enum Waiver {
     /// A `LeadsTo` that allows requests for ever is judged although [`Limits::requests`](crate::world::Limits::requests)
     /// ends them. Starvation then goes unnoticed.
     EndingRequests,
-    /// A [bound](super::Spec::exceeded_bound) of the spec withholds the first start of a node, or some of its choices.
+    /// A bound withholds the first start of a node, some of its choices, or an action of the prologue.
     BoundedStart,
     /// The machine [adapts its messages](quorate::machine::Machine::for_peer) to older peers, but every node of a world
     /// has all capabilities.

@@ -310,6 +310,7 @@ impl<S: Spec> Rules<S> {
     /// Applies the actions of the protocol's prologue.
     fn run_prologue(&self, mut world: World<S>) -> World<S> {
         let mut taken = 0;
+        let mut is_bounded = false;
         let obstacle = loop {
             let mut offered = Vec::new();
             self.add_actions(&world, &mut offered, &mut Withheld::default(), true, SEARCH_SCRIPTS_MAX);
@@ -321,13 +322,18 @@ impl<S: Spec> Rules<S> {
             }
             world = match self.apply_keeping_names(&world, &action) {
                 Ok(next) => next,
-                Err(Refused::Bound(bound)) => break format!("its next action exceeds the bound \"{bound}\""),
+                Err(Refused::Bound(bound)) => {
+                    is_bounded = true;
+                    break format!("its next action exceeds the bound \"{bound}\"");
+                }
                 Err(Refused::Impossible) => break "its next action is impossible".to_owned(),
             };
             taken += 1;
         };
         self.notes.add(format!("NOT JUDGED: the end of the prologue, because {obstacle}"));
-        self.step_cache.local().tally.step_facts.has_cut_prologue = true;
+        let facts = &mut self.step_cache.local().tally.step_facts;
+        facts.has_bounded_start |= is_bounded;
+        facts.has_cut_prologue |= !is_bounded;
         world
     }
 }
