@@ -330,9 +330,9 @@ impl<M, T: Copy + Ord, V, E, N> Ledger<M, T, V, E, N> {
         self.ready.iter()
     }
 
-    /// Whether a load is among the outputs that may leave.
-    pub(crate) fn has_ready_load(&self) -> bool {
-        self.ready.iter().any(|output| matches!(output, Output::Load { .. }))
+    /// Whether a load or a notice is among the outputs that may leave.
+    pub(crate) fn has_ready_load_or_notice(&self) -> bool {
+        self.ready.iter().any(|output| matches!(output, Output::Load { .. } | Output::Notify(_)))
     }
 
     /// Whether any record waits to become durable.

@@ -240,9 +240,10 @@ impl<Mc: Machine> TypedNode<Mc> {
                 self.measure_at = Some(now.after(MEASURE_INTERVAL));
                 return Some(TypedAction::Measure);
             } else if !self.round.has_written
-                // A ready load has been left for the next round. Don't start a write before it, because a
-                // load must not see records that were emitted after it.
-                && !self.ledger.has_ready_load()
+                // If a ready load or notice has been left for the next round, don't start a write before it.
+                // A load must not see records that were emitted after it. An immediate notice must leave
+                // before a later record is durable, because that record may end its repetition.
+                && !self.ledger.has_ready_load_or_notice()
                 && let Some(records) = self.next_batch()
             {
                 self.round.has_written = true;

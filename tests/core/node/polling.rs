@@ -144,6 +144,24 @@ fn a_load_precedes_the_batch_of_later_records() {
 }
 
 #[test]
+fn an_immediate_notice_precedes_the_batch_of_later_records() {
+    let mut node = started(ONE);
+    // The loopbacks use up the work of a round, so the notice is left for a later round.
+    let loopbacks = (0..40).flat_map(|message| send(ONE, message));
+    let mark = Effect::Notify { notice: Observation::Mark(1), release: Release::Immediate };
+    node.request(loopbacks.chain([mark, put()]).collect(), Time::ZERO);
+    let mut is_notified = false;
+    while node.deadline().is_some() {
+        match node.poll(Time::ZERO) {
+            Some(TypedAction::Notify(Observation::Mark(1))) => is_notified = true,
+            Some(TypedAction::Write(_)) => return assert!(is_notified, "a crash could lose the notice"),
+            _ => {}
+        }
+    }
+    panic!("nothing was written");
+}
+
+#[test]
 fn the_manual_shows_the_loop_that_its_programs_include() {
     assert!(
         include_str!("../../../docs/embed/event-loop.md")
