@@ -341,8 +341,9 @@ impl<M, T: Copy + Ord, V, E, N> Ledger<M, T, V, E, N> {
         !self.pending.is_empty()
     }
 
-    /// All records that are not durable, and the outputs that wait for them, in order. A crash may cut this sequence
-    /// at any point.
+    /// All records that are not durable, and the outputs that wait for them, in order. A crash keeps a prefix
+    /// of the records. It may lose an output although it keeps a later record, because one fsync can cover
+    /// the records on both sides of that output.
     pub fn pending(&self) -> impl ExactSizeIterator<Item = &PendingEffect<M, V, E, N>> + DoubleEndedIterator {
         self.pending.iter()
     }
@@ -354,8 +355,9 @@ impl<M, T: Copy + Ord, V, E, N> Ledger<M, T, V, E, N> {
         self.pending.iter().map(PendingEffect::changes).sum()
     }
 
-    /// The pending effects that still happen if the node crashes after `kept` changes. A record of several entries is split
-    /// into one record for each.
+    /// The pending effects that can still happen if the node crashes after `kept` changes. The crash may also
+    /// lose outputs among them: see [`pending`](Self::pending). A record of several entries is split into one
+    /// record for each.
     pub fn kept_by_crash(&self, kept: usize) -> impl Iterator<Item = PendingEffect<M, V, E, N>>
     where
         M: Clone,

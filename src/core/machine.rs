@@ -360,6 +360,9 @@ pub trait Context<Mc: Machine> {
     }
 
     /// Emits an [`Effect::Notify`] that waits until the records before it are durable.
+    ///
+    /// The same fsync may cover later records, so a crash can lose the notice and keep those. If the
+    /// application must receive the notice, repeat it after each restart until the application confirms it.
     fn notify(&mut self, notice: Mc::Notice) {
         self.emit(Effect::Notify { notice, release: Release::AfterPersist });
     }

@@ -328,6 +328,8 @@ impl<S: Application> Replica<S> {
         } else if self.is_majority(index, |digest| digest != own) {
             let opponent = self.digests.reports_at(index).find(|(_, digest)| *digest != own);
             if let Some((peer, _)) = opponent.filter(|_| self.digests.diverged().is_none()) {
+                // `notify_immediate` is safe, because digests depend only on committed entries. It also makes
+                // the notice leave before `overrule` stores the verdict.
                 cx.notify_immediate(Notice::Diverged { peer, index });
             }
             let has_winner =

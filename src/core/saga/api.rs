@@ -143,7 +143,7 @@ pub enum Notice<D> {
     /// A call for a step whose service is the orchestrator's own node. The application carries it out as any service
     /// would, and replies with [`Request::Answer`].
     Call(Call<D>),
-    /// The compensation of a saga began.
+    /// The compensation of a saga began. A crash can lose this notice, and it is not repeated.
     CompensationStarted {
         /// The saga.
         saga: SagaId,

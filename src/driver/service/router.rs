@@ -57,6 +57,7 @@ pub enum Event {
         level: u32,
     },
     /// Work cannot continue without an operator: for example, a saga has become stuck or paused. Only the leader reports it.
+    /// A crash or a change of the leader can lose the event about a saga, so also list the sagas that need an operator.
     NeedsOperator {
         /// The key of the work.
         key: String,

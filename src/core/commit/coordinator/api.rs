@@ -108,7 +108,7 @@ pub enum Notice {
         id: RequestId,
     },
     /// The transaction is decided, irrevocably. Reported once, and after a restart once more for each transaction
-    /// that is not forgotten.
+    /// that is not forgotten. So a crash can lose this notice for good, if the transaction is forgotten by then.
     Decided {
         /// The transaction.
         tx: TxId,

@@ -52,6 +52,8 @@ impl<D: Payload> Participant<D> {
         self.advance(name, before.maybe_called, cx);
         if let Some(end) = self.end(name).filter(|_| !before.ended) {
             cx.cancel_timer(Timer::Deadline { saga: name });
+            // Notify before we publish. Once the initiator hears that we know the end, it may tell us to forget
+            // the saga, and a restart would then not repeat a notice that a crash has lost.
             cx.notify(Notice::Ended { saga: name, end });
         }
         self.publish(name, &before.unacknowledged, before.reply_to, cx);
