@@ -27,8 +27,8 @@ use crate::numbers::count_noun;
 use crate::panics::{catch_panic, last_suppressed};
 use crate::scope_summary::ScopeSummary;
 use mistake::{PROPERTIES, UpgradeMistake, Violated};
-use replicas::{Exercised, LogEntry, Replicas};
-use values::Listed;
+use replicas::{Exercised, LogEntry, MixedReplicas};
+use values::ListedCommand;
 
 /// Runs begin at up to this many of the versions that both releases implement, newest first. It needs a
 /// limit, because version numbers may be as sparse as dates.
@@ -37,8 +37,8 @@ const SHARED_VERSIONS_MAX: usize = 8;
 const TICK: Duration = Duration::from_secs(1);
 
 /// A state machine whose values the check can copy, compare and print.
-trait Release: StateMachine<Command: Value, Response: Value> + Value {}
-impl<S: StateMachine<Command: Value, Response: Value> + Value> Release for S {}
+trait Upgradable: StateMachine<Command: Value, Response: Value> + Value {}
+impl<S: StateMachine<Command: Value, Response: Value> + Value> Upgradable for S {}
 
 /// Fails a test unless a cluster can be upgraded node by node from the release `Old` to the release `New`, and
 /// rolled back until the new [`VERSION`](StateMachine::VERSION) is active.
@@ -78,8 +78,8 @@ pub fn assert_upgrade_holds<Old, New>(
     New: StateMachine<Command: Value, Response: Value, Query: Value, Answer: Value> + Value,
 {
     let checked = check_constants::<Old, New>().and_then(|()| {
-        let old = old_commands.into_iter().map(Listed::<Old, New>::of_old);
-        let new = new_commands.into_iter().map(Listed::of_new);
+        let old = old_commands.into_iter().map(ListedCommand::<Old, New>::of_old);
+        let new = new_commands.into_iter().map(ListedCommand::of_new);
         let commands: Vec<_> = old.chain(new).collect::<Result<_, _>>()?;
         let exercised = Exercised::default();
         UpgradeSearch { commands: &commands, queries: Vec::from_iter(queries), exercised }.run()
@@ -95,7 +95,7 @@ pub fn assert_upgrade_holds<Old, New>(
 }
 
 /// Checks that the new release can start on the data of the old one.
-fn check_constants<Old: Release, New: Release>() -> Result<(), UpgradeMistake> {
+fn check_constants<Old: Upgradable, New: Upgradable>() -> Result<(), UpgradeMistake> {
     let (old, new, oldest) = (Old::VERSION, New::VERSION, New::MIN_VERSION);
     let detail = if new < old {
         format!("`VERSION` falls from {old} to {new}: never lower it, and name the old release first")
@@ -120,7 +120,7 @@ fn check_constants<Old: Release, New: Release>() -> Result<(), UpgradeMistake> {
 
 /// How much of the search's bounds a log has used.
 #[derive(Clone, Copy, Default, Hash)]
-struct Spent {
+struct SpentBounds {
     /// How many commands the log has in list order, from the start of the list.
     in_order: usize,
     /// The number of commands after that prefix.
@@ -131,28 +131,34 @@ struct Spent {
 }
 
 /// A log, and the replicas that have applied it.
-struct Branch<'a, Old: Release, New: Release> {
+struct ExploredLog<'a, Old: Upgradable, New: Upgradable> {
     first_version: u32,
     log: Vec<LogEntry<'a, Old, New>>,
-    spent: Spent,
-    replicas: Replicas<Old, New>,
+    spent: SpentBounds,
+    replicas: MixedReplicas<Old, New>,
 }
 
-struct UpgradeSearch<'a, Old: Release, New: Release> {
-    commands: &'a [Listed<Old, New>],
+struct UpgradeSearch<'a, Old: Upgradable, New: Upgradable> {
+    commands: &'a [ListedCommand<Old, New>],
     queries: Vec<New::Query>,
     exercised: Exercised,
 }
 
-impl<'a, Old: Release, New: Release<Query: Value, Answer: Value>> UpgradeSearch<'a, Old, New> {
+impl<'a, Old: Upgradable, New: Upgradable<Query: Value, Answer: Value>> UpgradeSearch<'a, Old, New> {
     /// Explores every log within the bounds, and returns the number of distinct states.
     fn run(mut self) -> Result<usize, UpgradeMistake> {
         let mut frontier = VecDeque::new();
         let shared = Old::MIN_VERSION.max(New::MIN_VERSION)..=Old::VERSION;
         for first_version in shared.rev().take(SHARED_VERSIONS_MAX) {
-            let replicas =
-                traced::<Old, New>(first_version, &[], || Replicas::found(first_version, &self.queries))?;
-            frontier.push_back(Branch { first_version, log: Vec::new(), spent: Spent::default(), replicas });
+            let replicas = traced::<Old, New>(first_version, &[], || {
+                MixedReplicas::found(first_version, &self.queries)
+            })?;
+            frontier.push_back(ExploredLog {
+                first_version,
+                log: Vec::new(),
+                spent: SpentBounds::default(),
+                replicas,
+            });
         }
         let mut visited = Set::default();
         while let Some(branch) = frontier.pop_front() {
@@ -163,7 +169,7 @@ impl<'a, Old: Release, New: Release<Query: Value, Answer: Value>> UpgradeSearch<
                     branch.replicas.after(entry, &self.queries, &mut self.exercised)
                 })?;
                 if visited.insert(fingerprint(&(spent, &replicas))) {
-                    frontier.push_back(Branch { first_version, log, spent, replicas });
+                    frontier.push_back(ExploredLog { first_version, log, spent, replicas });
                 }
             }
         }
@@ -171,18 +177,18 @@ impl<'a, Old: Release, New: Release<Query: Value, Answer: Value>> UpgradeSearch<
     }
 
     /// The entries that may follow the log of `branch`, each with the bounds that the longer log has used.
-    fn next_entries(&self, branch: &Branch<'a, Old, New>) -> Vec<(LogEntry<'a, Old, New>, Spent)> {
+    fn next_entries(&self, branch: &ExploredLog<'a, Old, New>) -> Vec<(LogEntry<'a, Old, New>, SpentBounds)> {
         let version = branch.replicas.version();
-        let spent = Spent { is_advancing: false, ..branch.spent };
+        let spent = SpentBounds { is_advancing: false, ..branch.spent };
         let mut entries = Vec::new();
         for (position, command) in self.commands.iter().enumerate() {
             if command.version > version || spent.free == FREE_COMMANDS {
                 continue;
             }
             let spent = if spent.free == 0 && position == spent.in_order {
-                Spent { in_order: position + 1, ..spent }
+                SpentBounds { in_order: position + 1, ..spent }
             } else {
-                Spent { free: spent.free + 1, ..spent }
+                SpentBounds { free: spent.free + 1, ..spent }
             };
             entries.push((LogEntry::Command(command), spent));
         }
@@ -193,7 +199,7 @@ impl<'a, Old: Release, New: Release<Query: Value, Answer: Value>> UpgradeSearch<
         let is_first = spent.advances == 0;
         let may_advance = is_first || (branch.spent.is_advancing && spent.advances < FOLLOWED_DEADLINES);
         let deadline = branch.replicas.next_deadline().filter(|_| may_advance);
-        let advanced = Spent { advances: spent.advances + 1, is_advancing: true, ..spent };
+        let advanced = SpentBounds { advances: spent.advances + 1, is_advancing: true, ..spent };
         for elapsed in deadline.into_iter().chain(is_first.then_some(TICK)) {
             entries.push((LogEntry::Advance(elapsed), advanced));
         }
@@ -229,11 +235,11 @@ impl<'a, Old: Release, New: Release<Query: Value, Answer: Value>> UpgradeSearch<
 
 /// Runs `step`, which brings the replicas to the end of `log`. If it fails or panics, adds the log to the
 /// mistake.
-fn traced<Old: Release, New: Release>(
+fn traced<Old: Upgradable, New: Upgradable>(
     first_version: u32,
     log: &[LogEntry<'_, Old, New>],
-    step: impl FnOnce() -> Result<Replicas<Old, New>, UpgradeMistake>,
-) -> Result<Replicas<Old, New>, UpgradeMistake> {
+    step: impl FnOnce() -> Result<MixedReplicas<Old, New>, UpgradeMistake>,
+) -> Result<MixedReplicas<Old, New>, UpgradeMistake> {
     let panicked = || Err(Violated::NoPanic.because(last_suppressed().unwrap_or_default()));
     catch_panic(step).unwrap_or_else(panicked).map_err(|mistake| {
         let start = format!("the cluster begins at version {first_version}");

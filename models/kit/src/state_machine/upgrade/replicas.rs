@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use quorate::raft::Index;
 
-use super::Release;
+use super::Upgradable;
 use super::mistake::{UpgradeMistake, Violated};
-use super::values::{Direction, LEVEL, Listed, empty_at};
+use super::values::{LEVEL, ListedCommand, ReleaseDirection, empty_at};
 use crate::hash::fingerprint;
 use crate::state_machine::Value;
 
@@ -21,22 +21,22 @@ use crate::state_machine::Value;
 const COPIES_MAX: usize = 4;
 
 /// An entry of the log.
-pub(super) enum LogEntry<'a, Old: Release, New: Release> {
-    Command(&'a Listed<Old, New>),
+pub(super) enum LogEntry<'a, Old: Upgradable, New: Upgradable> {
+    Command(&'a ListedCommand<Old, New>),
     Advance(Duration),
     /// Activates the `VERSION` of the new release.
     Activation,
 }
 
-impl<Old: Release, New: Release> Clone for LogEntry<'_, Old, New> {
+impl<Old: Upgradable, New: Upgradable> Clone for LogEntry<'_, Old, New> {
     fn clone(&self) -> Self {
         *self
     }
 }
 
-impl<Old: Release, New: Release> Copy for LogEntry<'_, Old, New> {}
+impl<Old: Upgradable, New: Upgradable> Copy for LogEntry<'_, Old, New> {}
 
-impl<Old: Release, New: Release> fmt::Display for LogEntry<'_, Old, New> {
+impl<Old: Upgradable, New: Upgradable> fmt::Display for LogEntry<'_, Old, New> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Command(command) => write!(f, "apply {:?}", command.new),
@@ -47,62 +47,68 @@ impl<Old: Release, New: Release> fmt::Display for LogEntry<'_, Old, New> {
 }
 
 /// A [`LogEntry`] as one release reads it.
-enum Input<'a, S: Release> {
+enum DecodedEntry<'a, S: Upgradable> {
     Command(&'a S::Command),
     Advance(Duration),
     SetVersion(u32),
 }
 
-impl<'a, Old: Release, New: Release> LogEntry<'a, Old, New> {
-    fn for_new(self) -> Input<'a, New> {
+impl<'a, Old: Upgradable, New: Upgradable> LogEntry<'a, Old, New> {
+    fn for_new(self) -> DecodedEntry<'a, New> {
         match self {
-            Self::Command(command) => Input::Command(&command.new),
-            Self::Advance(elapsed) => Input::Advance(elapsed),
-            Self::Activation => Input::SetVersion(New::VERSION),
+            Self::Command(command) => DecodedEntry::Command(&command.new),
+            Self::Advance(elapsed) => DecodedEntry::Advance(elapsed),
+            Self::Activation => DecodedEntry::SetVersion(New::VERSION),
         }
     }
 
     /// `None` if the old release cannot apply this entry.
-    fn for_old(self) -> Option<Input<'a, Old>> {
+    fn for_old(self) -> Option<DecodedEntry<'a, Old>> {
         match self {
-            Self::Command(command) => command.old.as_ref().map(Input::Command),
-            Self::Advance(elapsed) => Some(Input::Advance(elapsed)),
-            Self::Activation => (New::VERSION == Old::VERSION).then_some(Input::SetVersion(Old::VERSION)),
+            Self::Command(command) => command.old.as_ref().map(DecodedEntry::Command),
+            Self::Advance(elapsed) => Some(DecodedEntry::Advance(elapsed)),
+            Self::Activation => {
+                (New::VERSION == Old::VERSION).then_some(DecodedEntry::SetVersion(Old::VERSION))
+            }
         }
     }
 }
 
 /// What a replica shows of an entry, apart from its state.
 #[derive(Debug, Hash)]
-struct Outputs<R> {
+struct EntryOutputs<R> {
     response: Option<R>,
     pages: Vec<Vec<u8>>,
     next_deadline: Option<Duration>,
     digest: Option<u64>,
 }
 
-fn apply<S: Release>(state: &mut S, index: Index, input: &Input<'_, S>) -> Outputs<S::Response> {
+fn apply<S: Upgradable>(
+    state: &mut S,
+    index: Index,
+    input: &DecodedEntry<'_, S>,
+) -> EntryOutputs<S::Response> {
     let mut response = None;
     match *input {
-        Input::Command(command) => response = Some(state.apply(index, command.clone())),
-        Input::Advance(elapsed) => state.advance(index, elapsed),
-        Input::SetVersion(version) => state.set_version(version),
+        DecodedEntry::Command(command) => response = Some(state.apply(index, command.clone())),
+        DecodedEntry::Advance(elapsed) => state.advance(index, elapsed),
+        DecodedEntry::SetVersion(version) => state.set_version(version),
     }
     // A replica does not ask for pages after an activation.
-    let takes_pages = !matches!(input, Input::SetVersion(_));
+    let takes_pages = !matches!(input, DecodedEntry::SetVersion(_));
     let pages = std::iter::from_fn(|| takes_pages.then(|| state.take_page())?).collect();
-    Outputs { response, pages, next_deadline: state.next_deadline(), digest: state.digest() }
+    EntryOutputs { response, pages, next_deadline: state.next_deadline(), digest: state.digest() }
 }
 
 /// The replicas of one release.
 #[derive(Clone)]
-struct Lineage<S> {
+struct ReleaseReplicas<S> {
     original: S,
     /// Each copy with the direction in which its snapshot was passed, oldest first.
-    copies: Vec<(S, Direction)>,
+    copies: Vec<(S, ReleaseDirection)>,
 }
 
-impl<S: Release> Lineage<S> {
+impl<S: Upgradable> ReleaseReplicas<S> {
     fn found(version: u32) -> Self {
         let mut original = empty_at::<S>(version);
         original.set_level(LEVEL);
@@ -110,7 +116,11 @@ impl<S: Release> Lineage<S> {
     }
 
     /// Applies `input` to all replicas, which must agree. Returns the outputs of the original.
-    fn apply(&mut self, index: Index, input: &Input<'_, S>) -> Result<Outputs<S::Response>, UpgradeMistake> {
+    fn apply(
+        &mut self,
+        index: Index,
+        input: &DecodedEntry<'_, S>,
+    ) -> Result<EntryOutputs<S::Response>, UpgradeMistake> {
         let outputs = apply(&mut self.original, index, input);
         let expected = (&outputs, &self.original);
         for (copy, direction) in &mut self.copies {
@@ -126,16 +136,19 @@ impl<S: Release> Lineage<S> {
     }
 
     /// Adds a copy that has restored a snapshot of `source`.
-    fn add_copy<Writer: Release>(
+    fn add_copy<Writer: Upgradable>(
         &mut self,
         source: &Writer,
-        direction: Direction,
+        direction: ReleaseDirection,
         version: u32,
     ) -> Result<(), UpgradeMistake> {
         let copy: S = direction.restore(source, version)?;
         if fingerprint(&copy) != fingerprint(&self.original) {
-            let violated =
-                if matches!(direction, Direction::NewToNew) { Violated::Snapshots } else { Violated::Alike };
+            let violated = if matches!(direction, ReleaseDirection::NewToNew) {
+                Violated::Snapshots
+            } else {
+                Violated::Alike
+            };
             return Err(violated.because(format!(
                 "{} has the state {copy:?}, but one that has applied the log has {:?}",
                 copy_name(direction),
@@ -150,11 +163,11 @@ impl<S: Release> Lineage<S> {
     }
 }
 
-const fn copy_name(direction: Direction) -> &'static str {
+const fn copy_name(direction: ReleaseDirection) -> &'static str {
     match direction {
-        Direction::OldToNew => "a new replica that has restored a snapshot of the old release",
-        Direction::NewToOld => "an old replica that has restored a snapshot of the new release",
-        Direction::NewToNew => "a new replica that has restored a snapshot of its own release",
+        ReleaseDirection::OldToNew => "a new replica that has restored a snapshot of the old release",
+        ReleaseDirection::NewToOld => "an old replica that has restored a snapshot of the new release",
+        ReleaseDirection::NewToNew => "a new replica that has restored a snapshot of its own release",
     }
 }
 
@@ -170,12 +183,12 @@ pub(super) struct Exercised {
 
 /// All replicas, after some log.
 #[derive(Clone)]
-pub(super) struct Replicas<Old, New> {
+pub(super) struct MixedReplicas<Old, New> {
     version: u32,
     last: Index,
     /// `None` once a version is active that the old release lacks.
-    old: Option<Lineage<Old>>,
-    new: Lineage<New>,
+    old: Option<ReleaseReplicas<Old>>,
+    new: ReleaseReplicas<New>,
     /// A replica of the new release that has skipped the activation, until we have seen that the activation
     /// makes a difference.
     unactivated: Option<New>,
@@ -184,17 +197,17 @@ pub(super) struct Replicas<Old, New> {
 }
 
 /// Copies have the hashes of their originals, so we leave them out.
-impl<Old: Hash, New: Hash> Hash for Replicas<Old, New> {
+impl<Old: Hash, New: Hash> Hash for MixedReplicas<Old, New> {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         let old = self.old.as_ref().map(|old| &old.original);
         (self.version, self.last, old, &self.new.original, &self.unactivated).hash(hasher);
     }
 }
 
-impl<Old: Release, New: Release<Query: Value, Answer: Value>> Replicas<Old, New> {
+impl<Old: Upgradable, New: Upgradable<Query: Value, Answer: Value>> MixedReplicas<Old, New> {
     /// The replicas of a cluster that begins at `version`.
     pub(super) fn found(version: u32, queries: &[New::Query]) -> Result<Self, UpgradeMistake> {
-        let (old, new) = (Some(Lineage::found(version)), Lineage::found(version));
+        let (old, new) = (Some(ReleaseReplicas::found(version)), ReleaseReplicas::found(version));
         let mut replicas = Self { version, last: Index(0), old, new, unactivated: None, answers: 0 };
         replicas.exchange_snapshots()?;
         replicas.answers = replicas.agreed_answers(queries)?;
@@ -245,10 +258,10 @@ impl<Old: Release, New: Release<Query: Value, Answer: Value>> Replicas<Old, New>
     /// Restores a snapshot of each original at a new copy of each release.
     fn exchange_snapshots(&mut self) -> Result<(), UpgradeMistake> {
         let new = self.new.original.clone();
-        self.new.add_copy(&new, Direction::NewToNew, self.version)?;
+        self.new.add_copy(&new, ReleaseDirection::NewToNew, self.version)?;
         let Some(old) = &mut self.old else { return Ok(()) };
-        self.new.add_copy(&old.original, Direction::OldToNew, self.version)?;
-        old.add_copy(&new, Direction::NewToOld, self.version)
+        self.new.add_copy(&old.original, ReleaseDirection::OldToNew, self.version)?;
+        old.add_copy(&new, ReleaseDirection::NewToOld, self.version)
     }
 
     /// The hash of the answers to `queries`, on which all replicas of the new release must agree.
@@ -272,13 +285,13 @@ impl<Old: Release, New: Release<Query: Value, Answer: Value>> Replicas<Old, New>
     fn differs_from_unactivated(
         &mut self,
         entry: LogEntry<'_, Old, New>,
-        outputs: &Outputs<New::Response>,
+        outputs: &EntryOutputs<New::Response>,
         queries: &[New::Query],
     ) -> bool {
         let Some(unactivated) = &mut self.unactivated else { return false };
         let has_other_outputs = match entry {
             LogEntry::Activation => false,
-            LogEntry::Command(Listed { old: None, .. }) => return true,
+            LogEntry::Command(ListedCommand { old: None, .. }) => return true,
             _ => fingerprint(&apply(unactivated, self.last, &entry.for_new())) != fingerprint(outputs),
         };
         // We cannot compare the hashes of the states, because they differ as soon as a state stores its version.
@@ -291,14 +304,14 @@ impl<Old: Release, New: Release<Query: Value, Answer: Value>> Replicas<Old, New>
     }
 }
 
-fn answers<S: Release<Query: Value>>(state: &S, queries: &[S::Query]) -> Vec<S::Answer> {
+fn answers<S: Upgradable<Query: Value>>(state: &S, queries: &[S::Query]) -> Vec<S::Answer> {
     queries.iter().map(|query| state.query(query.clone())).collect()
 }
 
 /// Checks that both releases have the same outputs for one entry.
-fn compare_releases<Old: Release, New: Release>(
-    old: &Outputs<Old::Response>,
-    new: &Outputs<New::Response>,
+fn compare_releases<Old: Upgradable, New: Upgradable>(
+    old: &EntryOutputs<Old::Response>,
+    new: &EntryOutputs<New::Response>,
 ) -> Result<(), UpgradeMistake> {
     let differ = |what: &str, old: &dyn fmt::Debug, new: &dyn fmt::Debug| {
         Err(Violated::Alike
@@ -307,9 +320,9 @@ fn compare_releases<Old: Release, New: Release>(
     // Sessions keep responses in their snapshots, so each release must read those of the other.
     if let (Some(old), Some(new)) = (&old.response, &new.response) {
         let as_new: New::Response =
-            Direction::OldToNew.pass::<Old, _>(old, &|| format!("the response {old:?}"))?;
+            ReleaseDirection::OldToNew.pass::<Old, _>(old, &|| format!("the response {old:?}"))?;
         let as_old: Old::Response =
-            Direction::NewToOld.pass::<New, _>(new, &|| format!("the response {new:?}"))?;
+            ReleaseDirection::NewToOld.pass::<New, _>(new, &|| format!("the response {new:?}"))?;
         if fingerprint(&as_new) != fingerprint(new) || fingerprint(&as_old) != fingerprint(old) {
             return differ("the response", old, new);
         }

@@ -8,7 +8,7 @@ use std::any::type_name;
 use quorate::replicated::{ActiveLevel, Data, PartOf};
 use quorate::wire::Encoding;
 
-use super::Release;
+use super::Upgradable;
 use super::mistake::{UpgradeMistake, Violated};
 use crate::hash::fingerprint;
 use crate::state_machine::Value;
@@ -19,15 +19,15 @@ pub(super) const LEVEL: ActiveLevel = ActiveLevel::new(2, 1 << 40);
 
 /// Which release writes a value, and which reads it.
 #[derive(Clone, Copy)]
-pub(super) enum Direction {
+pub(super) enum ReleaseDirection {
     OldToNew,
     NewToOld,
     NewToNew,
 }
 
-impl Direction {
+impl ReleaseDirection {
     /// Encodes `value` as the release `Writer` does, and decodes it as a `T`. `what` names the value.
-    pub(super) fn pass<Writer: Release, T: Data>(
+    pub(super) fn pass<Writer: Upgradable, T: Data>(
         self,
         value: &impl Data,
         what: &dyn Fn() -> String,
@@ -54,7 +54,7 @@ impl Direction {
     }
 
     /// A replica of `Reader` that has restored a snapshot of `state`, which is at `version`.
-    pub(super) fn restore<Writer: Release, Reader: Release>(
+    pub(super) fn restore<Writer: Upgradable, Reader: Upgradable>(
         self,
         state: &Writer,
         version: u32,
@@ -71,7 +71,7 @@ impl Direction {
 }
 
 /// The empty state at `version`. As in a real replica, version 0 is not announced.
-pub(super) fn empty_at<S: Release>(version: u32) -> S {
+pub(super) fn empty_at<S: Upgradable>(version: u32) -> S {
     let mut state = S::default().empty();
     if version > 0 {
         state.set_version(version);
@@ -80,7 +80,7 @@ pub(super) fn empty_at<S: Release>(version: u32) -> S {
 }
 
 /// A command of the user's lists, as each release reads it.
-pub(super) struct Listed<Old: Release, New: Release> {
+pub(super) struct ListedCommand<Old: Upgradable, New: Upgradable> {
     /// `None` if the command waits for a version that the old release lacks.
     pub(super) old: Option<Old::Command>,
     pub(super) new: New::Command,
@@ -88,16 +88,16 @@ pub(super) struct Listed<Old: Release, New: Release> {
     pub(super) version: u32,
 }
 
-impl<Old: Release, New: Release> Listed<Old, New> {
+impl<Old: Upgradable, New: Upgradable> ListedCommand<Old, New> {
     /// A command that a node of the old release accepts.
     pub(super) fn of_old(old: Old::Command) -> Result<Self, UpgradeMistake> {
         let version = supported_version::<Old>(&old)?;
-        let new = pass_command::<Old, New>(Direction::OldToNew, &old)?;
+        let new = pass_command::<Old, New>(ReleaseDirection::OldToNew, &old)?;
         // A new node accepts the same command, and encodes it in its own way. Unless it holds the command back,
         // the old nodes must read that too.
         let new_version = supported_version::<New>(&new)?;
         if new_version <= Old::VERSION {
-            let returned = pass_command::<New, Old>(Direction::NewToOld, &new)?;
+            let returned = pass_command::<New, Old>(ReleaseDirection::NewToOld, &new)?;
             ensure_unchanged(&old, &returned, Violated::NewReadsOld)?;
         }
         Ok(Self { old: Some(old), new, version: version.min(new_version) })
@@ -106,18 +106,26 @@ impl<Old: Release, New: Release> Listed<Old, New> {
     /// A command that a node of the new release accepts.
     pub(super) fn of_new(new: New::Command) -> Result<Self, UpgradeMistake> {
         let version = supported_version::<New>(&new)?;
-        ensure_unchanged(&new, &pass_command::<New, New>(Direction::NewToNew, &new)?, Violated::ReadBack)?;
+        ensure_unchanged(
+            &new,
+            &pass_command::<New, New>(ReleaseDirection::NewToNew, &new)?,
+            Violated::ReadBack,
+        )?;
         if version > Old::VERSION {
             return Ok(Self { old: None, new, version });
         }
-        let old = pass_command::<New, Old>(Direction::NewToOld, &new)?;
-        ensure_unchanged(&new, &pass_command::<Old, New>(Direction::OldToNew, &old)?, Violated::OldReadsNew)?;
+        let old = pass_command::<New, Old>(ReleaseDirection::NewToOld, &new)?;
+        ensure_unchanged(
+            &new,
+            &pass_command::<Old, New>(ReleaseDirection::OldToNew, &old)?,
+            Violated::OldReadsNew,
+        )?;
         Ok(Self { old: Some(old), new, version })
     }
 }
 
 /// The version that `command` needs. Fails if its release never reaches that version.
-fn supported_version<S: Release>(command: &S::Command) -> Result<u32, UpgradeMistake> {
+fn supported_version<S: Upgradable>(command: &S::Command) -> Result<u32, UpgradeMistake> {
     let (needed, supported) = (S::version_of(command), S::VERSION);
     if needed <= supported {
         return Ok(needed);
@@ -129,8 +137,8 @@ fn supported_version<S: Release>(command: &S::Command) -> Result<u32, UpgradeMis
     )))
 }
 
-fn pass_command<Writer: Release, Reader: Release>(
-    direction: Direction,
+fn pass_command<Writer: Upgradable, Reader: Upgradable>(
+    direction: ReleaseDirection,
     command: &Writer::Command,
 ) -> Result<Reader::Command, UpgradeMistake> {
     let what = || format!("the command {command:?} (its `version_of` is {})", Writer::version_of(command));
