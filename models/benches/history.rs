@@ -57,7 +57,8 @@ fn main() {
     beside_stateright();
 }
 
-/// The objects that are usually tested with a single key. A queue and a list remember the order of their updates.
+/// The objects that are usually tested with a single key. A queue and a list remember the order of their
+/// updates.
 fn one_object() {
     let queue = |random: &mut Random, n: u64| {
         if random.once_in(2) { QueueOperation::Dequeue } else { QueueOperation::Enqueue(n) }

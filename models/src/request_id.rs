@@ -12,7 +12,8 @@ pub(crate) enum RequestKind {
     Forget,
 }
 
-/// The id of a request: encodes its saga and its kind. `serial` tells apart requests that have both in common.
+/// The id of a request: encodes its saga and its kind. `serial` tells apart requests that have both in
+/// common.
 pub(crate) const fn request_id(serial: u64, saga: SagaId, about: RequestKind) -> RequestId {
     RequestId((serial << 24) | ((saga.0 & 0xf_ffff) << 4) | about as u64)
 }

@@ -86,20 +86,22 @@ pub fn check<M: Model>(model: M, scope: Scope) -> Report {
     explore_all(&ModelSpec::world(define(model, scope)), builtin_search).summarised()
 }
 
-/// Checks a state machine without a model of its clients: determinism, snapshots, caches, and the encodings of commands
-/// and responses. In a test, call [`assert_commands_and_queries_hold`], which also draws a violation.
+/// Checks a state machine without a model of its clients: determinism, snapshots, caches, and the encodings
+/// of commands and responses. In a test, call [`assert_commands_and_queries_hold`], which also draws a
+/// violation.
 ///
 /// It applies each prefix of `commands` to `empty`, followed by any two commands of the list. A snapshot may be restored between any
 /// two of them, and a second of log time may pass. After each command, copies of the state also advance to their next three
 /// deadlines. The restored state must have the hash of the original, so leave caches out of `Hash`.
 ///
-/// A replica that has restored a snapshot must also answer each of `queries` as the original does: right after the
-/// restoration, after the next command, and at the next three deadlines. That covers the fields that `Hash` omits, such as a
-/// cache or an index. It does not check whether an answer is right: that needs a [`Model`].
+/// A replica that has restored a snapshot must also answer each of `queries` as the original does: right
+/// after the restoration, after the next command, and at the next three deadlines. That covers the fields
+/// that `Hash` omits, such as a cache or an index. It does not check whether an answer is right: that needs a
+/// [`Model`].
 ///
-/// It runs at the `VERSION` of the state machine; [`assert_upgrade_holds`] checks the earlier ones. It fails if `version_of` a
-/// command exceeds `VERSION`, because no cluster would apply that command. It also fails if no command changes the state, or if
-/// no command changes an answer, unless `Answer` is `()`.
+/// It runs at the `VERSION` of the state machine; [`assert_upgrade_holds`] checks the earlier ones. It fails
+/// if `version_of` a command exceeds `VERSION`, because no cluster would apply that command. It also fails if
+/// no command changes the state, or if no command changes an answer, unless `Answer` is `()`.
 #[must_use]
 pub fn check_commands<S>(
     empty: S,
@@ -116,9 +118,9 @@ where
 /// Fails a test unless [`check_commands`] holds.
 ///
 /// # Panics
-/// If a property is violated, or no command changes the state or an answer. For a violation, the message has a shortest trace in
-/// words, the state at its end, and the path of a drawing in the temporary directory. If answers differ, it has the query and
-/// both answers.
+/// If a property is violated, or no command changes the state or an answer. For a violation, the message has
+/// a shortest trace in words, the state at its end, and the path of a drawing in the temporary directory. If
+/// answers differ, it has the query and both answers.
 #[track_caller]
 pub fn assert_commands_and_queries_hold<S>(
     empty: S,

@@ -65,7 +65,8 @@ impl<'a, S: Sequential> SearchHints<'a, Unaided<'_, S>> for Borrowed<'a, S> {
     }
 }
 
-/// A short history, which may have stale states, lost calls, unknown outcomes, equal times and repeated values.
+/// A short history, which may have stale states, lost calls, unknown outcomes, equal times and repeated
+/// values.
 fn short<S: Sequential>(spec: &S, seed: u64, operation: fn(&mut Random, u64) -> S::Operation) -> Events<S> {
     let mut random = Random::new(seed);
     let values = if random.once_in(5) { 3 } else { u64::MAX };
@@ -95,9 +96,9 @@ fn assert_same_verdicts<S: Sequential>(
         match (linearizable(spec, &history, BUDGET), unaided(false)) {
             (Verdict::Holds, Verdict::Holds) => held += 1,
             (Verdict::Violated(violation), Verdict::Violated(_)) => {
-                // Shrinking computes hints for many variants of the history. If it begins where the same search
-                // got stuck, it must end with the same calls without them.
-                // Without hints, shrinking may exhaust its budget, and then keeps more calls.
+                // Shrinking computes hints for many variants of the history. If it begins where the same
+                // search got stuck, it must end with the same calls without them. Without hints, shrinking
+                // may exhaust its budget, and then keeps more calls.
                 if let Some(other) = unaided(true).violation().filter(|other| other.minimal) {
                     assert_eq!(other.calls, violation.calls, "seed {seed}");
                 }

@@ -101,8 +101,8 @@ pub enum Access<T> {
     UnknownRead,
 }
 
-/// Hints for the search, computed from the outcomes of a history. The default of each method is correct for any
-/// history.
+/// Hints for the search, computed from the outcomes of a history. The default of each method is correct for
+/// any history.
 pub trait SearchHints<'a, S: Sequential + ?Sized> {
     /// Whether the effect of an operation of unknown outcome can be necessary to explain a known outcome. `false` only
     /// if every order that explains the history with its effect also does without it.
@@ -111,8 +111,8 @@ pub trait SearchHints<'a, S: Sequential + ?Sized> {
         true
     }
 
-    /// Whether `operation`, which is not known to have taken effect, must have done so in every order that explains
-    /// the history.
+    /// Whether `operation`, which is not known to have taken effect, must have done so in every order that
+    /// explains the history.
     fn is_necessary(&self, operation: &S::Operation) -> bool {
         let _ = operation;
         false
@@ -126,8 +126,8 @@ pub trait SearchHints<'a, S: Sequential + ?Sized> {
         None
     }
 
-    /// Whether the search should go on from `state`. If any order explains the history, then at least one such
-    /// order must pass only through plausible states.
+    /// Whether the search should go on from `state`. If any order explains the history, then at least one
+    /// such order must pass only through plausible states.
     fn is_plausible(&self, state: &S::State) -> bool {
         let _ = state;
         true

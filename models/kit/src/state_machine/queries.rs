@@ -17,8 +17,8 @@ use crate::hash::fingerprint;
 /// A `sometimes` property. If the answers never change, comparing them proves nothing.
 pub(super) const ANSWER_CHANGES: &str = "a command changes the answer to a query";
 
-/// Whether the answers of `S` can differ at all. A state machine without queries has an `Answer` such as `()`,
-/// and so cannot be asked to reach [`ANSWER_CHANGES`].
+/// Whether the answers of `S` can differ at all. A state machine without queries has an `Answer` such as
+/// `()`, and so cannot be asked to reach [`ANSWER_CHANGES`].
 pub(super) const fn has_answers<S: StateMachine>() -> bool {
     size_of::<S::Answer>() > 0
 }

@@ -40,25 +40,25 @@ const TICK: Duration = Duration::from_secs(1);
 trait Upgradable: StateMachine<Command: Value, Response: Value> + Value {}
 impl<S: StateMachine<Command: Value, Response: Value> + Value> Upgradable for S {}
 
-/// Fails a test unless a cluster can be upgraded node by node from the release `Old` to the release `New`, and
-/// rolled back until the new [`VERSION`](StateMachine::VERSION) is active.
+/// Fails a test unless a cluster can be upgraded node by node from the release `Old` to the release `New`,
+/// and rolled back until the new [`VERSION`](StateMachine::VERSION) is active.
 ///
-/// `old_commands` are commands that the old release accepts, and `new_commands` use what the new release adds.
-/// List each variant, with different values in fields of the same type. The check applies each prefix of the
-/// two lists, followed by any two of their commands. At any one point, log time may advance by a second or
-/// through three deadlines. It requires that:
+/// `old_commands` are commands that the old release accepts, and `new_commands` use what the new release
+/// adds. List each variant, with different values in fields of the same type. The check applies each prefix
+/// of the two lists, followed by any two of their commands. At any one point, log time may advance by a
+/// second or through three deadlines. It requires that:
 ///
 /// - Each release reads the commands, responses and snapshots that the other writes before the activation.
-/// - Until then, both compute the same responses, states, pages, deadlines and digests. This is checked at each
-///   version that both implement, or at the latest eight.
-/// - The new version can become active after any entry. A replica of `New` then behaves the same, and gives the
-///   same answers to `queries`, whether it has replayed the log or restored a snapshot of either release.
+/// - Until then, both compute the same responses, states, pages, deadlines and digests. This is checked at
+///   each version that both implement, or at the latest eight.
+/// - The new version can become active after any entry. A replica of `New` then behaves the same, and gives
+///   the same answers to `queries`, whether it has replayed the log or restored a snapshot of either release.
 ///
-/// States with equal hashes count as equal, so leave caches out of `Hash`, and hash a `HashMap` in sorted order.
-/// Queries never leave their node, so `Old` is not queried, and its answers may differ.
+/// States with equal hashes count as equal, so leave caches out of `Hash`, and hash a `HashMap` in sorted
+/// order. Queries never leave their node, so `Old` is not queried, and its answers may differ.
 ///
-/// The names of fields and variants must stay the same even with `Encoding::Postcard`, which does not store them,
-/// because a rename could not be told from a swap. Keep an old name with `#[serde(rename)]`.
+/// The names of fields and variants must stay the same even with `Encoding::Postcard`, which does not store
+/// them, because a rename could not be told from a swap. Keep an old name with `#[serde(rename)]`.
 ///
 /// This check compares two releases. To check each by itself, call
 /// [`assert_commands_and_queries_hold`](super::assert_commands_and_queries_hold).
@@ -66,8 +66,8 @@ impl<S: StateMachine<Command: Value, Response: Value> + Value> Upgradable for S 
 /// # Panics
 /// If a requirement is violated. The message has the values that differ, a shortest log, and what to change.
 ///
-/// Also if the lists are too weak to show anything: no old command changes the state, no command changes an answer
-/// (unless `Answer` is `()`), or `VERSION` was raised but nothing depends on it.
+/// Also if the lists are too weak to show anything: no old command changes the state, no command changes an
+/// answer (unless `Answer` is `()`), or `VERSION` was raised but nothing depends on it.
 #[track_caller]
 pub fn assert_upgrade_holds<Old, New>(
     old_commands: impl IntoIterator<Item = Old::Command>,

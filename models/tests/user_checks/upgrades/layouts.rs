@@ -173,7 +173,7 @@ fn a_field_that_is_used_too_early_is_found() {
                 [TRANSFER],
                 [WithFee::EXAMPLE],
                 [],
-            )
+            );
         },
         &[OLD_CANNOT_READ, "fee: Some(3) } (its `version_of` is 0)", "return it from `version_of`"],
     );
@@ -195,7 +195,7 @@ fn a_removed_variant_is_found() {
                 [Appended::Close],
                 [],
                 [],
-            )
+            );
         },
         &[NEW_CANNOT_READ, "the command Close"],
     );

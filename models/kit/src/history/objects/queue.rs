@@ -150,18 +150,19 @@ struct Stay<'a, V> {
     dequeue: Option<(u64, u64)>,
 }
 
-/// Numbers distinct values in an order in which they can pass through the queue, if the history is linearizable.
-/// `blind` has the call and the return of each blind dequeue (see [`QueueHints`]).
+/// Numbers distinct values in an order in which they can pass through the queue, if the history is
+/// linearizable. `blind` has the call and the return of each blind dequeue (see [`QueueHints`]).
 ///
 /// Value `a` must precede value `b` if the enqueue of `a` returned before that of `b` was called, or if the
 /// dequeue of `a` returned before either call of `b`. Any order that respects these constraints explains the
-/// dequeues that returned a value: let each enqueue take effect as early, and each dequeue as late, as the order
-/// allows.
+/// dequeues that returned a value: let each enqueue take effect as early, and each dequeue as late, as the
+/// order allows.
 ///
 /// So we repeatedly pick, among the values whose enqueue need not wait for another, the one that can leave
 /// first. If a dequeue forced another value to precede that one, it would force the same on all other
-/// candidates, and no order would exist. This choice also explains the dequeues that found the queue empty: at
-/// any moment at which the queue can be empty, the values that can have left by then come first in our order.
+/// candidates, and no order would exist. This choice also explains the dequeues that found the queue empty:
+/// at any moment at which the queue can be empty, the values that can have left by then come first in our
+/// order.
 fn ranks<V: Eq + Hash>(mut stays: Vec<Stay<'_, V>>, mut blind: Vec<(u64, u64)>) -> Map<&V, usize> {
     // An unreceived value blocks the queue from the return of its enqueue until a blind dequeue
     // removes it. So it is best to give the earliest blind dequeues to the earliest such values.
@@ -175,8 +176,8 @@ fn ranks<V: Eq + Hash>(mut stays: Vec<Stay<'_, V>>, mut blind: Vec<(u64, u64)>) 
     let mut by_call = by_call.into_iter().peekable();
     let mut candidates = BinaryHeap::new();
     let mut ranks = Map::default();
-    // `oldest` has the earliest return of an enqueue among the values without a rank. Only an enqueue that was
-    // called by then can be next.
+    // `oldest` has the earliest return of an enqueue among the values without a rank. Only an enqueue that
+    // was called by then can be next.
     for oldest in &stays {
         while let Some((at, stay)) = by_call.next_if(|(_, it)| it.enqueue_called <= oldest.enqueue_returned) {
             let can_leave = stay.dequeue.map_or(u64::MAX, |(called, _)| called).max(stay.enqueue_called);

@@ -1,8 +1,8 @@
 //! The replicas of both releases, which apply one log and must agree after each entry.
 //!
-//! Each release has an *original*, which has applied the whole log, and *copies*, which have restored a snapshot
-//! on the way. A copy must have the hash of its original. We also keep applying entries to it, because it may
-//! differ in a cache that `Hash` omits.
+//! Each release has an *original*, which has applied the whole log, and *copies*, which have restored a
+//! snapshot on the way. A copy must have the hash of its original. We also keep applying entries to it,
+//! because it may differ in a cache that `Hash` omits.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -177,7 +177,8 @@ pub(super) struct Exercised {
     /// A command has changed the state of the old release.
     pub(super) changes_state: bool,
     pub(super) changes_answer: bool,
-    /// A command has needed the new version, or its activation has changed an output, an answer or a snapshot.
+    /// A command has needed the new version, or its activation has changed an output, an answer or a
+    /// snapshot.
     pub(super) uses_new_version: bool,
 }
 
@@ -280,8 +281,8 @@ impl<Old: Upgradable, New: Upgradable<Query: Value, Answer: Value>> MixedReplica
         Ok(fingerprint(&expected))
     }
 
-    /// Applies `entry` to the replica that has skipped the activation. Returns whether that replica cannot apply
-    /// it, or differs from the new original, whose `outputs` are given.
+    /// Applies `entry` to the replica that has skipped the activation. Returns whether that replica cannot
+    /// apply it, or differs from the new original, whose `outputs` are given.
     fn differs_from_unactivated(
         &mut self,
         entry: LogEntry<'_, Old, New>,
@@ -294,7 +295,8 @@ impl<Old: Upgradable, New: Upgradable<Query: Value, Answer: Value>> MixedReplica
             LogEntry::Command(ListedCommand { old: None, .. }) => return true,
             _ => fingerprint(&apply(unactivated, self.last, &entry.for_new())) != fingerprint(outputs),
         };
-        // We cannot compare the hashes of the states, because they differ as soon as a state stores its version.
+        // We cannot compare the hashes of the states, because they differ as soon as a state stores its
+        // version.
         let parts = |state: &New| -> Vec<_> {
             state.snapshot().into_iter().map(|part| New::ENCODING.encode(&part).ok()).collect()
         };

@@ -1,7 +1,7 @@
 //! Passes commands, responses and snapshots between releases, as bytes.
 //!
-//! The two releases have different types, so we cannot compare their values directly. We encode the value of one
-//! release, decode it as the type of the other, and compare the hashes there.
+//! The two releases have different types, so we cannot compare their values directly. We encode the value of
+//! one release, decode it as the type of the other, and compare the hashes there.
 
 use std::any::type_name;
 
@@ -13,8 +13,8 @@ use super::mistake::{UpgradeMistake, Violated};
 use crate::hash::fingerprint;
 use crate::state_machine::Value;
 
-/// The level of the cluster. From level 2 on, a state machine learns the id offset. Ours is not zero, so that a
-/// release that begins to add it to its ids behaves differently.
+/// The level of the cluster. From level 2 on, a state machine learns the id offset. Ours is not zero, so that
+/// a release that begins to add it to its ids behaves differently.
 pub(super) const LEVEL: ActiveLevel = ActiveLevel::new(2, 1 << 40);
 
 /// Which release writes a value, and which reads it.
@@ -37,9 +37,9 @@ impl ReleaseDirection {
             Self::NewToOld => ("new", "old", Violated::OldReadsNew),
             Self::NewToNew => ("new", "new", Violated::ReadBack),
         };
-        // Plain postcard would hide two swapped fields from us, if both releases only store them and write them
-        // back. So we always add the checksum. Whatever decodes with it also decodes to the same value without
-        // it, so this covers the data that was written before there were checksums, too.
+        // Plain postcard would hide two swapped fields from us, if both releases only store them and write
+        // them back. So we always add the checksum. Whatever decodes with it also decodes to the same value
+        // without it, so this covers the data that was written before there were checksums, too.
         let encoding =
             if Writer::ENCODING == Encoding::Postcard { Encoding::Checked } else { Writer::ENCODING };
         let bytes = encoding.encode(value).map_err(|error| {
@@ -93,8 +93,8 @@ impl<Old: Upgradable, New: Upgradable> ListedCommand<Old, New> {
     pub(super) fn of_old(old: Old::Command) -> Result<Self, UpgradeMistake> {
         let version = supported_version::<Old>(&old)?;
         let new = pass_command::<Old, New>(ReleaseDirection::OldToNew, &old)?;
-        // A new node accepts the same command, and encodes it in its own way. Unless it holds the command back,
-        // the old nodes must read that too.
+        // A new node accepts the same command, and encodes it in its own way. Unless it holds the command
+        // back, the old nodes must read that too.
         let new_version = supported_version::<New>(&new)?;
         if new_version <= Old::VERSION {
             let returned = pass_command::<New, Old>(ReleaseDirection::NewToOld, &new)?;

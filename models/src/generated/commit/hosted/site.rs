@@ -176,8 +176,9 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
         *self = Self::start(self.setup.clone(), disk, outside);
     }
 
-    /// If a compaction of receipts has made a copy that is not durable yet, the number of pending records up to
-    /// and including it. A crash at a random effect would hardly ever fall between the copy and the discard.
+    /// If a compaction of receipts has made a copy that is not durable yet, the number of pending records up
+    /// to and including it. A crash at a random effect would hardly ever fall between the copy and the
+    /// discard.
     pub(super) fn records_until_copied_receipt(&self) -> Option<usize> {
         let pending = self.process.context.pending.iter();
         let records =
