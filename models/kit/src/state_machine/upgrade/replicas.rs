@@ -1,8 +1,8 @@
 //! The replicas of both releases, which apply one log and must agree after each entry.
 //!
-//! Each release has an *original*, which has applied the whole log, and *copies*, which have restored a snapshot
-//! on the way. A copy must have the hash of its original. We also keep applying entries to it, because it may
-//! differ in a cache that `Hash` omits.
+//! Each release has an *original*, which has applied the whole log, and *copies*, which have restored a
+//! snapshot on the way. A copy must have the hash of its original. We also keep applying entries to it,
+//! because it may differ in a cache that `Hash` omits.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -102,13 +102,13 @@ fn apply<S: Upgradable>(
 
 /// The replicas of one release.
 #[derive(Clone)]
-struct Lineage<S> {
+struct ReleaseReplicas<S> {
     original: S,
     /// Each copy with the direction in which its snapshot was passed, oldest first.
     copies: Vec<(S, ReleaseDirection)>,
 }
 
-impl<S: Upgradable> Lineage<S> {
+impl<S: Upgradable> ReleaseReplicas<S> {
     fn found(version: u32) -> Self {
         let mut original = empty_at::<S>(version);
         original.set_level(LEVEL);
@@ -177,7 +177,8 @@ pub(super) struct Exercised {
     /// A command has changed the state of the old release.
     pub(super) changes_state: bool,
     pub(super) changes_answer: bool,
-    /// A command has needed the new version, or its activation has changed an output, an answer or a snapshot.
+    /// A command has needed the new version, or its activation has changed an output, an answer or a
+    /// snapshot.
     pub(super) uses_new_version: bool,
 }
 
@@ -187,8 +188,8 @@ pub(super) struct MixedReplicas<Old, New> {
     version: u32,
     last: Index,
     /// `None` once a version is active that the old release lacks.
-    old: Option<Lineage<Old>>,
-    new: Lineage<New>,
+    old: Option<ReleaseReplicas<Old>>,
+    new: ReleaseReplicas<New>,
     /// A replica of the new release that has skipped the activation, until we have seen that the activation
     /// makes a difference.
     unactivated: Option<New>,
@@ -207,7 +208,7 @@ impl<Old: Hash, New: Hash> Hash for MixedReplicas<Old, New> {
 impl<Old: Upgradable, New: Upgradable<Query: Value, Answer: Value>> MixedReplicas<Old, New> {
     /// The replicas of a cluster that begins at `version`.
     pub(super) fn found(version: u32, queries: &[New::Query]) -> Result<Self, UpgradeMistake> {
-        let (old, new) = (Some(Lineage::found(version)), Lineage::found(version));
+        let (old, new) = (Some(ReleaseReplicas::found(version)), ReleaseReplicas::found(version));
         let mut replicas = Self { version, last: Index(0), old, new, unactivated: None, answers: 0 };
         replicas.exchange_snapshots()?;
         replicas.answers = replicas.agreed_answers(queries)?;
@@ -280,8 +281,8 @@ impl<Old: Upgradable, New: Upgradable<Query: Value, Answer: Value>> MixedReplica
         Ok(fingerprint(&expected))
     }
 
-    /// Applies `entry` to the replica that has skipped the activation. Returns whether that replica cannot apply
-    /// it, or differs from the new original, whose `outputs` are given.
+    /// Applies `entry` to the replica that has skipped the activation. Returns whether that replica cannot
+    /// apply it, or differs from the new original, whose `outputs` are given.
     fn differs_from_unactivated(
         &mut self,
         entry: LogEntry<'_, Old, New>,
@@ -294,7 +295,8 @@ impl<Old: Upgradable, New: Upgradable<Query: Value, Answer: Value>> MixedReplica
             LogEntry::Command(ListedCommand { old: None, .. }) => return true,
             _ => fingerprint(&apply(unactivated, self.last, &entry.for_new())) != fingerprint(outputs),
         };
-        // We cannot compare the hashes of the states, because they differ as soon as a state stores its version.
+        // We cannot compare the hashes of the states, because they differ as soon as a state stores its
+        // version.
         let parts = |state: &New| -> Vec<_> {
             state.snapshot().into_iter().map(|part| New::ENCODING.encode(&part).ok()).collect()
         };
