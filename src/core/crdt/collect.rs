@@ -18,7 +18,7 @@ pub struct Collector<'a> {
     /// The entries that existed in the stable state, if the caller knows them. Lists need them to collect
     /// while they are changing.
     pub(super) stable_entries: Option<&'a CausalContext>,
-    /// Whether all replicas can read compacted lists (see "Bridges" in `list/garbage.rs`).
+    /// Whether lists are compacted (see "Bridges" in `list/garbage.rs`).
     pub(super) builds_bridges: bool,
     /// Whether the store is the value of a key in an outer map. That key would disappear if we collected the
     /// store's last entry.
@@ -61,8 +61,7 @@ impl<S: DotStore> Crdt<S> {
     /// As [`collect`](Self::collect), and frees more of lists: it works while they change, and keeps a queue or a list with many moves
     /// small. `stable` is a clone of this state from after its last collection, whose events have become causally stable since.
     ///
-    /// **Upgrade all replicas first.** A release without this method shows a compacted list in another order. Let only one replica
-    /// compact or collect: with several, replicas converge, but items can change their order.
+    /// Let only one replica compact or collect: with several, replicas converge, but items can change their order.
     ///
     /// # Errors
     /// [`Refusal::EpochInUse`]. Nothing has changed.

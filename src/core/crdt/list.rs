@@ -149,11 +149,6 @@ pub enum ListOp<T> {
 /// Another replica may be inserting beside the position that directly follows an item. So a collection only *seals* such positions,
 /// and a later one removes them. At rest, collect until the delta is empty: at most three collections change the list.
 ///
-/// A release without [`ListOp::InsertAfter`] removes them at once, and a concurrent insertion would then be at the end of the list. While
-/// such a release may collect, a replica must [place items beside visible ones only](super::Replica::expect_older_collectors). A replacement
-/// can then follow what was inserted behind the replaced item. [Anti-entropy](super::sync#garbage-collection) decides this by itself.
-/// If replicas of both kinds write to an emptied list while it is collected, their concurrent runs may swap once, at all replicas.
-///
 /// An item depends on the neighbour beside which it was placed, and on all that this one depends on. So in a queue, the last item
 /// depends on every earlier position. A compaction shortens such chains, and a collection mostly does not.
 ///
@@ -313,7 +308,7 @@ impl<T> List<T> {
     /// delta. The place is for the item `moved`, or else for a new item.
     fn place(&mut self, index: usize, moved: Option<Dot>, change: &mut Change<'_>) -> Places {
         let (tree, dot) = (self.tree.0.get_or_insert_with(|| Box::new(Tree::new())), change.event());
-        let place = tree.place_at(index, dot, moved, change.has_older_collectors());
+        let place = tree.place_at(index, dot, moved);
         tree.add(dot, &place, moved.is_none_or(|item| self.items.contains(item)));
         let mut delta = Places::default();
         delta.add(dot, place.clone());

@@ -56,8 +56,7 @@ fn copy<S: DotStore>(store: &S, history: &History, form: Form) -> Delta<S> {
 impl<S: DotStore> Delta<S> {
     /// An equal delta that binary formats serialise as runs. A pasted or removed range of a list then costs little more than its values.
     ///
-    /// The receiver decodes it as any other delta. A release without this method cannot, so upgrade all replicas first.
-    /// [Anti-entropy](super::sync) packs by itself, for the peers that support it.
+    /// The receiver decodes it as any other delta. [Anti-entropy](super::sync) packs by itself.
     pub fn packed(&self) -> Self {
         copy(&self.store, &self.history, self.history.best_form::<S>())
     }

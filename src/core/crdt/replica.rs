@@ -23,7 +23,6 @@ pub struct Replica {
     seq: u64,
     clock: HybridClock,
     wall_ms: u64,
-    has_older_collectors: bool,
 }
 
 impl Replica {
@@ -31,7 +30,7 @@ impl Replica {
     #[must_use]
     pub const fn new(node: NodeId, epoch: Epoch) -> Self {
         let actor = Actor { node, epoch };
-        Self { actor, seq: 0, clock: HybridClock::new(MAX_AHEAD_MS), wall_ms: 0, has_older_collectors: false }
+        Self { actor, seq: 0, clock: HybridClock::new(MAX_AHEAD_MS), wall_ms: 0 }
     }
 
     /// The handle of a process of `node` that has just started, with a [random epoch](Epoch::random).
@@ -65,15 +64,6 @@ impl Replica {
     /// before each change of one. Until then the time is 0, and the change loses against concurrent ones that have a time.
     pub const fn set_wall_time(&mut self, wall_ms: u64) {
         self.wall_ms = wall_ms;
-    }
-
-    /// Set this during a rolling upgrade, while a release without [`ListOp::InsertAfter`](super::ListOp::InsertAfter) may
-    /// [collect](super::Crdt::collect). Clear it once no such replica is left, and this one has joined their last collections.
-    /// [Anti-entropy](super::sync) does both by itself.
-    ///
-    /// While it is set, lists place an item as that release does, so it [remains in its place](super::List#tombstones).
-    pub const fn expect_older_collectors(&mut self, has_older_collectors: bool) {
-        self.has_older_collectors = has_older_collectors;
     }
 
     /// Gives back the sequence numbers of the last `events` events, so that they are used again. Only for a
@@ -137,12 +127,6 @@ impl<'a> Change<'a> {
     #[must_use]
     pub const fn actor(&self) -> Actor {
         self.replica.actor
-    }
-
-    /// Whether garbage may be collected by an older release, which removes list tombstones without sealing
-    /// them first (see `list/garbage.rs`). A new item must then not use a tombstone as its parent.
-    pub(super) const fn has_older_collectors(&self) -> bool {
-        self.replica.has_older_collectors
     }
 
     /// Creates an event. Use it for one entry only: if two entries had one dot, removing one would remove both.

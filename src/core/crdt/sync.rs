@@ -37,20 +37,18 @@
 //! only the hash of the digest, and at most the events of each node's latest epoch. The receiver combines
 //! these events with the digests that it already has. If no combination has that hash, the receiver asks for
 //! the whole digest, which travels in chunks if necessary. A patch or a state always comes with the whole
-//! digest. So does each message to a peer that lacks this [capability](Machine::CAPABILITIES), within the
-//! driver's limit on the size of a message.
+//! digest.
 //!
 //! # Large groups
 //! With more than [`Config::fan_out`] other members, replicas relay changes along a tree, and report to each other which members have
 //! them. A change then costs three messages for each member. A replica without a report about some members asks `fan_out` of them
-//! in each interval, in rotation. So changes pass failed nodes and older releases, but later. Each start, each admission and each round
+//! in each interval, in rotation. So changes pass failed nodes, but later. Each start, each admission and each round
 //! of garbage collection still needs a digest from every member, at that rate. An absent member is asked until it is retired.
 //! Choose a [`Config::sync_interval`] in which a change reaches all disks: each further interval costs such a round of questions.
 //!
 //! # Large states
 //! With the [codec](Context::codec) of a driver, a message above 1 MiB travels in chunks. A transfer resumes after a lost connection, and
-//! begins again after a restart. Both sides hold the whole message in memory. A peer that lacks this
-//! [capability](Machine::CAPABILITIES) receives one message, within the limit of the driver. On disk, the state is one record.
+//! begins again after a restart. Both sides hold the whole message in memory. On disk, the state is one record.
 //!
 //! With shorter messages, a chunk is half a message, and a transfer moves up to 32 KiB in a round trip. Pushes pause meanwhile. So if
 //! more than a chunk is written in two round trips, one loss makes changes travel in transfers, up to seconds late, until the load falls.
@@ -74,9 +72,7 @@
 //! | epochs in the causal context, 32 bytes each | after [`Config::prune_after_epochs`] runs of their node | those that wrote an entry which still exists; the [ends](#backups) of the latest others |
 //! | the entries of these epochs in counters | at the same time, which [many such entries](Config::ADAPTIVE_PRUNING) bring forward | one for each node |
 //!
-//! The member with the lowest id collects for all. A replica with lists asks it once whether its release
-//! [seals](super::List#tombstones) tombstones, and stores the reply. Until then, it places items as older releases do.
-//! The collecting member [compacts](Crdt::compact) queues and moved items once every member has shown that its release supports that.
+//! The member with the lowest id collects for all. It also [compacts](Crdt::compact) queues and moved items.
 //!
 //! A replica collects and prunes only once each member has sent it a digest directly. So replicas that meet only at a server never prune,
 //! and only that server can collect, if it has the lowest id.
@@ -143,8 +139,8 @@
 // | `stability.rs`, `prune.rs` | garbage collection: when it is safe, and how epochs are pruned |
 // | `summing.rs` | when counters cause an early pruning |
 // | `ends.rs` | what a pruning has forgotten, for the report of lost changes |
-// | `collector.rs` | lists during a rolling upgrade |
-// | `packing.rs` | lists as runs, for the disk and for peers that read them |
+// | `collector.rs` | what a replica of 0.1.4 asks about lists |
+// | `packing.rs` | lists as runs, for the disk and for peers |
 // | `recovery.rs`, `log_size.rs` | durable records, log compaction and crash recovery |
 
 mod api;
@@ -221,12 +217,6 @@ pub struct AntiEntropy<S> {
     repeats: u8,
     /// Whether the state has contained a list, or the tombstones of one, since this process started.
     has_lists: bool,
-    /// The collecting member that has shown that it seals tombstones (see `collector.rs`). Stored in
-    /// [`Cell::Collector`].
-    sealing_collector: Option<NodeId>,
-    /// The nodes that have told us with [`Message::Bridges`] that they can read compacted lists. Not
-    /// persisted.
-    bridge_readers: BTreeSet<NodeId>,
     recent: recent::Recent<S>,
     /// Our own changes that we have not pushed to our neighbours yet.
     unsent: Delta<S>,
@@ -341,7 +331,6 @@ impl<S: DotStore> AntiEntropy<S> {
             return cx.notify_immediate(Notice::Refused { id, reason: Refusal::Full });
         }
         self.own.0.set_wall_time(wall_ms);
-        self.own.0.expect_older_collectors(self.has_unproven_collector());
         let is_readable = |delta: &Delta<S>| {
             cx.can_encode(&|| {
                 let changes = Changes::Delta(delta.clone());
@@ -363,9 +352,6 @@ impl<S: DotStore> AntiEntropy<S> {
             // This warning says nothing about our durable state, so it need not wait for an fsync.
             cx.notify_immediate(Notice::Duplicate { node: from });
         }
-        if let Message::Exchange { digest, purpose, .. } | Message::State { digest, purpose, .. } = &message {
-            self.note_whole(from, digest, *purpose);
-        }
         self.dispatch(from, message, cx);
     }
 
@@ -386,10 +372,10 @@ impl<S: DotStore> AntiEntropy<S> {
             Message::AskDigest => self.on_ask_digest(from, cx),
             Message::Transfer(part) => self.on_transfer(from, part, cx),
             Message::AskCollector => self.on_ask_collector(from, cx),
-            Message::Collector { digest } => self.on_collector(from, &digest, cx),
             // The reply only says which release we run, so it need not wait for an fsync.
             Message::AskBridges => cx.send_immediate(from, Message::Bridges),
-            Message::Bridges => self.on_bridges(from, cx),
+            // These reply to questions that only releases before 0.2 ask.
+            Message::Collector { .. } | Message::Bridges => {}
             Message::Exchange { .. }
             | Message::State { .. }
             | Message::Holders { .. }
@@ -424,24 +410,6 @@ where
     const CAPABILITIES: Capabilities =
         CHUNKS.union(HOLDERS).union(SEALS).union(RUNS).union(SHORT_DIGESTS).union(EPOCH_ENDS);
 
-    fn for_peer(message: Message<S>, peer: Capabilities) -> Option<Message<S>> {
-        let reads_short = peer.contains(SHORT_DIGESTS);
-        match message {
-            Message::Short(short) if !reads_short => Self::for_peer(short.into_whole()?, peer),
-            Message::State { .. } if !peer.contains(EPOCH_ENDS) => {
-                Self::for_peer(message.split_ends().0, peer)
-            }
-            Message::AskDigest if !reads_short => None,
-            Message::Transfer(part) if part.offers_digest() && !reads_short => None,
-            Message::Transfer(part) if !peer.contains(CHUNKS) => part.into_exchange(),
-            Message::Holders { .. } if !peer.contains(HOLDERS) => None,
-            Message::AskCollector | Message::Collector { .. } if !peer.contains(SEALS) => None,
-            Message::AskBridges | Message::Bridges if !peer.contains(RUNS) => None,
-            message if peer.contains(RUNS) => Some(message.packed(peer)),
-            message => Some(message),
-        }
-    }
-
     /// Identifies this process by its epoch instead of a store id. A process that runs on a copy of our
     /// directory would have the same store id, and peers could not distinguish the two (see `copies.rs`).
     fn origin(&self) -> Option<Origin> {
@@ -473,8 +441,6 @@ where
                     cx.notify(Notice::Members { members: self.members().collect() });
                 }
                 self.greet_retired(cx);
-                self.greet_neighbours(cx);
-                self.ask_collector(cx);
             }
             Input::Request(Request::Change { id, wall_ms, op }) => self.change(id, wall_ms, [op], cx),
             Input::Request(Request::ChangeAll { id, wall_ms, ops }) => self.change(id, wall_ms, ops, cx),

@@ -95,7 +95,7 @@ impl<T: Clone> List<T> {
         while let Some(further) = values.len().checked_sub(1) {
             let tree = self.tree.0.get_or_insert_with(|| Box::new(Tree::new()));
             let dot = change.next_event();
-            let place = tree.place_at(index, dot, None, change.has_older_collectors());
+            let place = tree.place_at(index, dot, None);
 
             // The new place has no children yet, so each further value simply becomes the right child of the
             // previous one. Add as many as fit into the run.

@@ -74,7 +74,7 @@ impl<T> List<T> {
         for stray in &strays {
             let index = stray.predecessor.and_then(|item| tree.index_of(item)).map_or(0, |index| index + 1);
             let dot = change.event();
-            let place = tree.place_at(index, dot, Some(stray.item), change.has_older_collectors());
+            let place = tree.place_at(index, dot, Some(stray.item));
             // Two replicas may repair the list concurrently. Raise the move number by the number of strays,
             // so that the repair that knows more of them wins for all. Mixing the two repairs could split a
             // word.

@@ -309,23 +309,9 @@ impl Tree {
     /// Computes the place for an insertion or a move to `index`, with the dot `dot`. It goes directly after
     /// the preceding visible item, before any tombstones. So text that replaces removed items stays before
     /// whatever others have concurrently inserted behind those items.
-    ///
-    /// With `avoids_tombstones`, the parent is always one of the two visible neighbours, because an older
-    /// release might collect a tombstone without warning.
-    pub(super) fn place_at(
-        &self,
-        index: usize,
-        dot: Dot,
-        moved: Option<Dot>,
-        avoids_tombstones: bool,
-    ) -> Place {
+    pub(super) fn place_at(&self, index: usize, dot: Dot, moved: Option<Dot>) -> Place {
         let previous = index.checked_sub(1).and_then(|before| self.order.select(before));
-        let next = if avoids_tombstones {
-            let is_descendant = previous.is_none_or(|previous| self.order.rank(previous.mark + 1) > index);
-            self.order.select(index).filter(|_| is_descendant)
-        } else {
-            self.successor(previous, index)
-        };
+        let next = self.successor(previous, index);
         let parent = match (previous, next) {
             (_, Some(next)) => Some((self.dot(next), Side::Left)),
             (Some(previous), None) => Some((self.dot(previous), Side::Right)),

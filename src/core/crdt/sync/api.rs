@@ -148,14 +148,14 @@ pub enum Message<S> {
         holders: BTreeSet<NodeId>,
     },
     /// Asks the member that collects garbage whether its release [seals](crate::crdt::List#tombstones) the tombstones of lists.
-    /// Sent only by a replica that has a list.
+    /// Sent only by releases before 0.2.
     AskCollector,
     /// The reply to [`Self::AskCollector`]: the sender seals.
     Collector {
         /// What the sender has, without the events of its present run.
         digest: Digest,
     },
-    /// Asks whether the receiver's release reads [compacted](Crdt::compact) lists. Sent only by a collecting member that has a list.
+    /// Asks whether the receiver's release reads [compacted](Crdt::compact) lists. Sent only by releases before 0.2.
     AskBridges,
     /// The reply to [`Self::AskBridges`]: the sender reads them.
     Bridges,

@@ -86,9 +86,8 @@ impl Config {
     /// The default of [`prune_after_epochs`](Self::prune_after_epochs), with which a node chooses the time itself. The value is no round
     /// number, so that it differs from those that users set.
     ///
-    /// A node prunes after 1,021 runs with changes, and earlier in three cases, but never before 32 runs:
+    /// A node prunes after 1,021 runs with changes, and earlier in two cases, but never before 32 runs:
     /// - The group has more than 8 members: after 8,192 runs divided by their number.
-    /// - A member's release lacks [short digests](super#short-digests): after 32 runs.
     /// - Summing the node's entries in counters would halve the number of its entries, and save 64 KiB. An entry counts as 16 bytes. The
     ///   node checks this at the first change of each run. A sole member sums only the runs before its previous pruning, so its first one
     ///   saves nothing yet.

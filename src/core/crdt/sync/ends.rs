@@ -7,7 +7,7 @@
 //! forgets. If we drop an entry beyond that end, we report it with `Notice::Outdated`.
 //!
 //! The ends affect only that report, never the state. So it is safe to keep only a bounded number of them,
-//! and to work with releases that do not send them.
+//! and to lose them in a crash: we then report a loss that may be none.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -65,9 +65,8 @@ impl EpochEnds {
 }
 
 impl<S> Message<S> {
-    /// Splits a `Message::State` into the plain exchange that a peer without
-    /// [`EPOCH_ENDS`](crate::versions::EPOCH_ENDS) can read, and the ends. Other messages are returned
-    /// unchanged, with no ends.
+    /// Splits a `Message::State` into a plain exchange and the ends. Other messages are returned unchanged,
+    /// with no ends.
     pub(super) fn split_ends(self) -> (Self, EpochEnds) {
         match self {
             Self::State { digest, purpose, snapshot, ends } => {

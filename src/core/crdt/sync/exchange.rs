@@ -54,8 +54,6 @@ impl<S: DotStore> AntiEntropy<S> {
             *owed = reply.max(*owed);
         }
         self.collect_garbage(cx);
-        self.ask_collector(cx);
-        self.ask_bridges(from, cx);
         // During an fsync, `cx.send` would queue the reply in memory, and replies could pile up behind a hung
         // disk. So leave the reply in `owed` then, and `on_written` sends it.
         if self.unwritten == 0 {
@@ -120,8 +118,6 @@ impl<S: DotStore> AntiEntropy<S> {
     /// Moves back the list items whose parent position was collected since the state `before` (see
     /// `list/strays.rs`). Returns the moves, which the caller must persist.
     pub(super) fn return_strays(&mut self, before: &Crdt<S>) -> Option<Delta<S>> {
-        let may_be_older = self.has_unproven_collector();
-        self.own.0.expect_older_collectors(may_be_older);
         Some(self.data.state.return_strays(before, &mut self.own.0)).filter(|moves| !moves.is_empty())
     }
 
@@ -133,7 +129,6 @@ impl<S: DotStore> AntiEntropy<S> {
         self.unwritten = usize::try_from(unwritten).unwrap_or(usize::MAX);
         self.push(cx);
         self.send_owed(cx);
-        self.ask_collector(cx);
         if self.unwritten > 0 {
             cx.send(self.me, Message::Written { upto: self.log_end });
         }
@@ -177,7 +172,7 @@ impl<S: DotStore> AntiEntropy<S> {
             // resend the changes only after a timeout. Where that may happen, send the whole digest.
             let may_mismatch = |known| self.has_long_digest() && !self.is_guessable_from(known, cx);
             if has_changes && self.known.get(&peer).is_some_and(may_mismatch) {
-                self.send_whole(peer, purpose, changes, cx);
+                self.send_whole(peer, purpose, changes.outgoing(), cx);
             } else {
                 self.send(peer, purpose, changes, cx);
             }
@@ -202,7 +197,8 @@ impl<S: DotStore> AntiEntropy<S> {
     }
 
     fn send(&mut self, to: NodeId, purpose: Purpose, changes: Changes<S>, cx: &mut impl Context<Self>) {
-        let message = match self.short_exchange(to, purpose, &changes, cx) {
+        let changes = changes.outgoing();
+        let message = match self.short_exchange(purpose, &changes, cx) {
             Some(short) => short,
             // A message without changes is sent in one piece. We start a chunked transfer for a bare digest
             // only if the peer has sent `AskDigest`.
@@ -214,25 +210,15 @@ impl<S: DotStore> AntiEntropy<S> {
         cx.send(to, message);
     }
 
-    /// Sends an exchange with the whole digest, in chunks if it is long.
+    /// Sends an exchange with the whole digest, in chunks if it is long. `changes` must be in their
+    /// [outgoing](Changes::outgoing) form.
     fn send_whole(&mut self, to: NodeId, purpose: Purpose, changes: Changes<S>, cx: &mut impl Context<Self>) {
-        // The receiver takes an `Answer` with a long, unhashed digest as a sign that we run an older release
-        // (see `note_whole`). Send a `Push` instead, which does not demand a reply either.
+        // A receiver of 0.1.4 takes an `Answer` with a long, unhashed digest as a sign that we lack short
+        // digests, and then prunes much more often. Send a `Push` instead, which demands no reply either.
         let purpose =
             if purpose == Purpose::Answer && self.has_long_digest() { Purpose::Push } else { purpose };
         let whole = self.offer_if_long(to, self.whole_exchange(self.digest(), purpose, changes), cx);
         cx.send(to, whole);
-    }
-
-    /// At startup, sends each neighbour an empty push if our whole digest does not fit into one message.
-    ///
-    /// Until the driver knows that a peer reads short digests, it expands them, so our message is too long.
-    /// The packet driver (`node/framed.rs`) then drops the message and asks for the peer's capabilities
-    /// instead. The empty push triggers that early, so that the dropped message is not our first change.
-    pub(super) fn greet_neighbours(&mut self, cx: &mut impl Context<Self>) {
-        if self.has_long_digest() && self.room_beside_digest(cx).is_none() {
-            self.neighbours().into_iter().for_each(|peer| self.send(peer, Purpose::Push, Changes::None, cx));
-        }
     }
 
     /// If we are the only member, sends our digest to the retired replicas. We may have started from a backup

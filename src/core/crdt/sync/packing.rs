@@ -1,38 +1,15 @@
 //! Changes are [packed](crate::crdt::Delta::packed) only as they leave the machine, for the disk or for a
-//! peer that supports packing. They are unpacked as they enter it.
-//!
-//! So what a replica stores in memory and relays is not tied to the packed form, which an older peer cannot
-//! decode.
+//! peer. They are unpacked as they enter it, because the lists of a packed value have no index.
 
-use super::{AntiEntropy, Changes, Message, Snapshot};
+use super::{AntiEntropy, Changes, Snapshot};
 use crate::crdt::DotStore;
 use crate::crdt::kernel::Part;
 use crate::crdt::packing::Form;
-use crate::machine::Capabilities;
-
-impl<S: DotStore> Message<S> {
-    /// Packs the lists in this message, for a peer that has the [`RUNS`](crate::versions::RUNS) capability.
-    pub(super) fn packed(mut self, peer: Capabilities) -> Self {
-        match &mut self {
-            Self::Exchange { changes, .. } => changes.pack(),
-            Self::Short(short) => short.pack(peer),
-            Self::Transfer(part) => part.prefer_form(peer),
-            Self::State { snapshot, .. } => {
-                if let Some(packed) = snapshot.packed() {
-                    *snapshot = packed;
-                }
-            }
-            _ => {}
-        }
-        self
-    }
-}
 
 impl<S: DotStore> Changes<S> {
-    pub(super) fn pack(&mut self) {
-        if let Some(packed) = self.packed() {
-            *self = packed;
-        }
+    /// The form in which these changes are sent to a peer.
+    pub(super) fn outgoing(self) -> Self {
+        self.packed().unwrap_or(self)
     }
 
     /// A packed copy, or `None` if packing is not worth it because the changes are small or have no list.
@@ -70,8 +47,8 @@ impl<S: DotStore> Snapshot<S> {
 }
 
 impl<S: DotStore> AntiEntropy<S> {
-    /// The log entry for `changes`. It is packed only if the state has lists, so that an older release can
-    /// still read the disk of a replica that has none.
+    /// The log entry for `changes`. It is packed only if the state has lists, because packing makes a
+    /// copy.
     pub(super) fn entry_for_disk(&self, changes: &Changes<S>) -> Changes<S> {
         self.has_lists.then(|| changes.packed()).flatten().unwrap_or_else(|| changes.clone())
     }

@@ -215,11 +215,9 @@ impl<S: DotStore> AntiEntropy<S> {
     }
 
     /// How many epochs to wait between two prunings. Each pruning makes it more likely that a node restored
-    /// from a backup loses changes, so by default we prune rarely. We prune sooner if a member runs an older
-    /// release, because it lists all epochs in every message.
+    /// from a backup loses changes, so by default we prune rarely.
     fn epochs_between_prunings(&self) -> usize {
         match self.config.prune_after_epochs {
-            Config::ADAPTIVE_PRUNING if self.has_older_member() => MIN_EPOCHS,
             Config::ADAPTIVE_PRUNING => self.epochs_of_a_member(),
             configured => configured,
         }

@@ -26,7 +26,7 @@ use crate::shared::Shared;
 pub const STATE: CellId = CellId(1);
 pub(super) const MEMBERS: CellId = CellId(2);
 pub(super) const DEFERRED: CellId = CellId(3);
-pub(super) const COLLECTOR: CellId = CellId(4);
+const COLLECTOR: CellId = CellId(4);
 pub(super) const ENDS: CellId = CellId(5);
 const LOG: LogId = LogId(0);
 
@@ -50,7 +50,7 @@ pub enum Cell<S> {
     Members(BTreeMap<NodeId, Membership>),
     /// The epochs that this pruning of a sole member has left to the next one.
     Deferred(Generation, BTreeSet<Epoch>),
-    /// The collecting member that has [shown](Message::Collector) that it seals the tombstones of lists.
+    /// Written by releases before 0.2, and ignored: the collecting member that seals the tombstones of lists.
     Collector(NodeId),
     /// The ends of the pruned epochs.
     Ends(EpochEnds),
@@ -78,8 +78,6 @@ impl<S: DotStore> AntiEntropy<S> {
             removed: 0,
             repeats: 0,
             has_lists: false,
-            sealing_collector: None,
-            bridge_readers: BTreeSet::new(),
             recent: Recent::new(),
             unsent: Delta::default(),
             known: BTreeMap::new(),
@@ -212,7 +210,6 @@ where
         replica.decisions =
             read_cell!(stored, MEMBERS, Cell::Members(decisions) => decisions).unwrap_or_default();
         replica.deferred = read_cell!(stored, DEFERRED, Cell::Deferred(by, epochs) => (by, epochs));
-        replica.sealing_collector = read_cell!(stored, COLLECTOR, Cell::Collector(node) => node);
         replay(stored, LOG, |index, changes| {
             if replica.log_entries > 0 && index != replica.log_end.saturating_add(1) {
                 let expected = replica.log_end.saturating_add(1);
@@ -248,7 +245,6 @@ where
             && stored.digest() == self.digest()
             && stored.ends == self.ends
             && stored.deferred == self.deferred
-            && stored.sealing_collector == self.sealing_collector
             && stored.log_end == self.log_end
         {
             Ok(())

@@ -8,11 +8,7 @@
 //!
 //! If no hash matches, the receiver drops the message and asks for the whole digest. So causal order and
 //! stability are only ever decided from exact digests, and a wrong guess costs only bandwidth.
-//!
-//! Only the driver knows whether a peer can read short digests. So a short message keeps the whole digest in
-//! memory until it is encoded, and `for_peer` restores it for an older peer.
 
-use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 
 use super::digest::{DigestHash, DigestHasher};
@@ -21,7 +17,7 @@ use crate::clock::{Actor, CausalContext, Epoch};
 use crate::crdt::DotStore;
 use crate::crdt::store::Derived;
 use crate::id::NodeId;
-use crate::machine::{Capabilities, Context};
+use crate::machine::Context;
 
 /// The most bytes that the events of one epoch take in a message.
 const EPOCH_BYTES: usize = 32;
@@ -35,10 +31,7 @@ pub struct ShortMessage<S> {
     /// The sender's events of the most recently active epochs, from which the receiver reconstructs the
     /// digest.
     latest: CausalContext,
-    body: Body<S>,
-    /// The whole digest, in case the peer cannot read short ones. Never encoded.
-    #[cfg_attr(feature = "serde", serde(skip))]
-    whole: Derived<Option<Box<Digest>>>,
+    pub(super) body: Body<S>,
 }
 
 /// A [`Message`] without its digest.
@@ -73,21 +66,6 @@ impl<S> Body<S> {
     }
 }
 
-impl<S: DotStore> ShortMessage<S> {
-    /// Converts this back to a message with the whole digest, for a peer that cannot read short digests.
-    pub(super) fn into_whole(self) -> Option<Message<S>> {
-        Some(self.body.with(*self.whole.0?))
-    }
-
-    pub(super) fn pack(&mut self, peer: Capabilities) {
-        match &mut self.body {
-            Body::Exchange(_, changes) => changes.pack(),
-            Body::Offer(offer) => offer.prefer_form(peer),
-            Body::Holders(_) | Body::Collector(_) => {}
-        }
-    }
-}
-
 #[cfg(feature = "arbitrary")]
 impl<'a, S: DotStore<Op: arbitrary::Arbitrary<'a>>> arbitrary::Arbitrary<'a> for ShortMessage<S> {
     fn arbitrary(u: &mut arbitrary::Unstructured<'a>) -> arbitrary::Result<Self> {
@@ -101,7 +79,7 @@ impl<'a, S: DotStore<Op: arbitrary::Arbitrary<'a>>> arbitrary::Arbitrary<'a> for
         // check.
         let digest: Digest = u.arbitrary()?;
         let hash = DigestHasher::default().hash(&digest);
-        Ok(Self { hash, latest: digest.seen, body, whole: Derived(None) })
+        Ok(Self { hash, latest: digest.seen, body })
     }
 }
 
@@ -111,10 +89,6 @@ impl<'a, S: DotStore<Op: arbitrary::Arbitrary<'a>>> arbitrary::Arbitrary<'a> for
 pub(super) struct Shortening {
     /// For each replica, the epoch of the last of its events that we joined since our start.
     latest: BTreeMap<NodeId, Epoch>,
-    /// The peers whose latest exchange had a short digest.
-    readers: BTreeSet<NodeId>,
-    /// The peers that have shown that they run an older release, which never shortens its digests.
-    older: BTreeSet<NodeId>,
     /// The peers that have sent `AskDigest` and are waiting for our whole digest.
     pub(super) asking: BTreeSet<NodeId>,
     #[cfg_attr(feature = "check", permute(skip))]
@@ -129,14 +103,13 @@ impl<S: DotStore> AntiEntropy<S> {
         }
         let latest = self.latest_events(&digest, cx);
         let hash = self.short.hasher.0.hash(&digest);
-        Message::Short(ShortMessage { hash, latest, body, whole: Derived(Some(Box::new(digest))) })
+        Message::Short(ShortMessage { hash, latest, body })
     }
 
     /// Builds an exchange with a short digest. Returns `None` if the whole digest should be sent instead, or
     /// if the changes need a chunked transfer.
     pub(super) fn short_exchange(
         &mut self,
-        to: NodeId,
         purpose: Purpose,
         changes: &Changes<S>,
         cx: &impl Context<Self>,
@@ -149,20 +122,7 @@ impl<S: DotStore> AntiEntropy<S> {
         if matches!(changes, Changes::None) {
             return Some(short);
         }
-        let length = encoded_len(&short, cx);
-        // For an older peer, the driver replaces the hash by the whole digest, and the message may then be
-        // too long. If the digest and the changes would not fit together, use a chunked transfer, unless we
-        // know that the peer reads short digests.
-        let may_need_chunks = !self.short.readers.contains(&to)
-            && self.room_beside_digest(cx).is_some_and(|room| length > room);
-        (length <= Self::chunk_bytes(cx) && !may_need_chunks).then_some(short)
-    }
-
-    /// How many bytes are left for changes in a message that carries our whole digest. Returns `None` if the
-    /// digest alone is too long for a message.
-    pub(super) fn room_beside_digest(&self, cx: &impl Context<Self>) -> Option<usize> {
-        let bare = Body::Exchange(Purpose::Ask, Changes::None).with(self.digest());
-        cx.codec().map_or(usize::MAX, |codec| codec.max_bytes).checked_sub(encoded_len(&bare, cx))
+        (encoded_len(&short, cx) <= Self::chunk_bytes(cx)).then_some(short)
     }
 
     /// Whether a peer whose digest is `theirs` can reconstruct our digest from its own and the events in our
@@ -215,8 +175,6 @@ impl<S: DotStore> AntiEntropy<S> {
         message: ShortMessage<S>,
         cx: &mut impl Context<Self>,
     ) -> Option<Message<S>> {
-        self.short.readers.insert(from);
-        self.short.older.remove(&from);
         if let Some(digest) = self.guess(from, &message) {
             return Some(message.body.with(digest));
         }
@@ -228,7 +186,7 @@ impl<S: DotStore> AntiEntropy<S> {
                 // The question says nothing about our durable state, so it need not wait for an fsync.
                 cx.send_immediate(from, Message::AskDigest);
             }
-            // Drop the reply. We send `AskCollector` again on the next exchange.
+            // We never ask for this reply.
             Body::Collector(_) => {}
             Body::Offer(offer) => self.on_unknown_offer(from, &offer, cx),
         }
@@ -251,23 +209,6 @@ impl<S: DotStore> AntiEntropy<S> {
     fn complete(&mut self, guess: Digest, message: &ShortMessage<S>) -> Option<Digest> {
         let digest = guess.with_epochs(&message.latest);
         (self.short.hasher.0.hash(&digest) == message.hash).then_some(digest)
-    }
-
-    /// Records that `from` has sent an exchange with its whole digest, which may mean that it runs an older
-    /// release.
-    pub(super) fn note_whole(&mut self, from: NodeId, digest: &Digest, purpose: Purpose) {
-        self.short.readers.remove(&from);
-        // An `Answer` proves that the sender knows our capabilities, and the current release then never sends
-        // a long digest unhashed in an `Answer`. So this sender is older. A `Push` or an `Ask` proves
-        // nothing, because the current release also sends those with the whole digest.
-        if purpose == Purpose::Answer && digest.is_long() {
-            self.short.older.insert(from);
-        }
-    }
-
-    /// Whether some member runs a release without short digests, so that its messages grow with every epoch.
-    pub(super) fn has_older_member(&self) -> bool {
-        self.others().any(|member| self.short.older.contains(&member))
     }
 }
 

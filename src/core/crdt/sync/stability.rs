@@ -58,7 +58,7 @@ impl<S: DotStore> AntiEntropy<S> {
         self.collected_at = stable.events.len();
         let collector = Collector {
             stable_entries: stable.entries.as_ref(),
-            builds_bridges: self.may_build_bridges(),
+            builds_bridges: true,
             ..self.state().collector(&stable.events)
         };
         if let Ok(delta) = self.data.state.collect_with(&mut self.own.0, collector) {
@@ -86,7 +86,7 @@ impl<S: DotStore> AntiEntropy<S> {
 
     /// The member that collects garbage for all: the one with the lowest id. This adds no single point of
     /// failure, because a collection has to wait for every member anyway.
-    pub(super) fn collector(&self) -> Option<NodeId> {
+    fn collector(&self) -> Option<NodeId> {
         self.members().min()
     }
 

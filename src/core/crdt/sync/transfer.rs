@@ -7,14 +7,9 @@
 //! The sender repeats the offer at most once per sync interval, and retransmits chunks only when a reply
 //! shows that they were lost (see `window.rs`). Timing affects only efficiency: transfer ids and offsets
 //! alone decide which bytes the receiver accepts.
-//!
-//! Only the driver knows whether a peer can read [packed](super::packing) changes or the [ends](super::ends)
-//! of epochs. So the sender encodes the message in each *form*, and gives each form its own transfer id.
-//! `for_peer` makes the offer name the newest form that the peer reads, and the id in the peer's reply tells
-//! the sender which form to send.
 
-use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::marker::PhantomData;
 use core::mem::take;
 
 use super::window::Window;
@@ -22,8 +17,7 @@ use super::{AntiEntropy, Changes, Digest, Message, Notice, Purpose, short};
 use crate::clock::Epoch;
 use crate::crdt::DotStore;
 use crate::id::NodeId;
-use crate::machine::{Capabilities, Context};
-use crate::versions::{EPOCH_ENDS, RUNS};
+use crate::machine::Context;
 
 const MAX_CHUNK_BYTES: usize = 1 << 20;
 /// Both sides drop a transfer after this many sync intervals without a message.
@@ -40,31 +34,8 @@ const LONG_CHUNKS: usize = 4;
 pub struct TransferMessage<S> {
     header: Header,
     body: Body,
-    /// In the first offer, the changes themselves. A peer that cannot fetch chunks gets them as one message
-    /// instead (see `into_exchange`). Never encoded.
-    #[cfg_attr(feature = "serde", serde(skip, default = "Option::default"))]
-    whole: Option<Box<Changes<S>>>,
-    /// Alternative headers and lengths for this offer, one for each newer form of the message, the newest
-    /// last. `prefer_form` picks one for the peer. Never encoded.
     #[cfg_attr(feature = "serde", serde(skip))]
-    newer: Vec<(Form, Header, u64)>,
-}
-
-/// An encoding of a message that older releases cannot read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-enum Form {
-    Packed,
-    /// A packed [`Message::State`].
-    WithEnds,
-}
-
-impl Form {
-    const fn needs(self) -> Capabilities {
-        match self {
-            Self::Packed => RUNS,
-            Self::WithEnds => RUNS.union(EPOCH_ENDS),
-        }
-    }
+    store: PhantomData<fn() -> S>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -120,25 +91,11 @@ enum Reply {
 
 impl Header {
     const fn with<S>(self, body: Body) -> Message<S> {
-        Message::Transfer(TransferMessage { header: self, body, whole: None, newer: Vec::new() })
+        Message::Transfer(TransferMessage { header: self, body, store: PhantomData })
     }
 }
 
 impl<S> TransferMessage<S> {
-    /// Changes this offer to name the newest form of the message that a peer with these capabilities can
-    /// read.
-    pub(super) fn prefer_form(&mut self, peer: Capabilities) {
-        let newest = self.newer.iter().rfind(|(form, ..)| peer.contains(form.needs()));
-        if let (Some(&(_, header, its_length)), Body::Offer { length, .. }) = (newest, &mut self.body) {
-            self.header = header;
-            *length = its_length;
-        }
-    }
-
-    pub(super) const fn offers_digest(&self) -> bool {
-        matches!(self.body, Body::DigestOffer { .. })
-    }
-
     /// Sets the digest of an offer.
     pub(super) fn with_digest(mut self, new: Digest) -> Self {
         if let Body::Offer { digest, .. } = &mut self.body {
@@ -146,19 +103,12 @@ impl<S> TransferMessage<S> {
         }
         self
     }
-
-    /// Converts a first offer into one ordinary message, for a peer that cannot fetch chunks. The peer's
-    /// answer confirms the changes, which finishes the transfer.
-    pub(super) fn into_exchange(self) -> Option<Message<S>> {
-        let Body::Offer { digest, .. } = self.body else { return None };
-        Some(Message::Exchange { digest, purpose: Purpose::Ask, changes: *self.whole? })
-    }
 }
 
 #[cfg(feature = "arbitrary")]
 impl<'a, S> arbitrary::Arbitrary<'a> for TransferMessage<S> {
     fn arbitrary(u: &mut arbitrary::Unstructured<'a>) -> arbitrary::Result<Self> {
-        Ok(Self { header: u.arbitrary()?, body: u.arbitrary()?, whole: None, newer: Vec::new() })
+        Ok(Self { header: u.arbitrary()?, body: u.arbitrary()?, store: PhantomData })
     }
 }
 
@@ -168,9 +118,6 @@ pub(super) struct Outgoing {
     id: (Epoch, u64),
     window: Window,
     bytes: Vec<u8>,
-    /// The same message in newer forms than `bytes`. We switch to one of them if the peer's reply names its
-    /// id.
-    newer: Vec<(Form, Header, Vec<u8>)>,
     /// Whether the peer has replied. The first offer is held back until the content is fsynced, so a reply
     /// proves that the content is durable.
     is_answered: bool,
@@ -183,17 +130,6 @@ impl Outgoing {
 
     const fn header(&self) -> Header {
         Header { id: self.id, bit: self.window.bit }
-    }
-
-    /// Switches to a newer form of the message, if the header of the peer's reply names one.
-    fn select_form(&mut self, replied: Header) {
-        if let Some(at) = self.newer.iter().position(|(_, header, _)| *header == replied)
-            && let Some((_, header, bytes)) = self.newer.drain(..=at).next_back()
-        {
-            self.id = header.id;
-            self.window = Window::default();
-            self.bytes = bytes;
-        }
     }
 }
 
@@ -234,36 +170,14 @@ impl<S: DotStore> AntiEntropy<S> {
         message: Message<S>,
         cx: &impl Context<Self>,
     ) -> Message<S> {
-        let encode = |message: &Message<S>| cx.codec().and_then(|codec| (codec.encode)(message));
-        let mut bytes = encode(&message).unwrap_or_default();
+        let bytes = cx.codec().and_then(|codec| (codec.encode)(&message)).unwrap_or_default();
         if bytes.len() <= Self::chunk_bytes(cx) {
             return message;
         }
-        let mut with_ends = None;
-        let is_state = matches!(message, Message::State { .. });
-        let (message, _) = message.split_ends();
-        if is_state {
-            with_ends = Some(bytes);
-            bytes = encode(&message).unwrap_or_default();
-        }
-        let Message::Exchange { digest, purpose, changes } = message else { return message };
-        let mut packed = None;
-        if let Some(changes) = changes.packed() {
-            let message = self.whole_exchange(digest.clone(), purpose, changes);
-            with_ends = with_ends.and_then(|_| encode(&message));
-            packed = encode(&message.split_ends().0);
-        }
-        let id = self.next_header().id;
-        // Newer forms get greater ids. A receiver keeps the offer with the greatest id, so if it sees offers
-        // of several forms, it settles on the newest.
-        let newer = [(Form::Packed, packed), (Form::WithEnds, with_ends)]
-            .into_iter()
-            .filter_map(|(form, bytes)| bytes.map(|bytes| (form, self.next_header(), bytes)))
-            .collect();
-        let has_changes = !matches!(changes, Changes::None);
-        let outgoing =
-            Outgoing { id, window: Window::default(), bytes, newer, is_answered: false, has_changes };
-        let offer = self.offer(&outgoing, digest, Some(Box::new(changes)), cx);
+        let has_changes = !matches!(message, Message::Exchange { changes: Changes::None, .. });
+        let id = self.next_id();
+        let outgoing = Outgoing { id, window: Window::default(), bytes, is_answered: false, has_changes };
+        let offer = self.offer(&outgoing, self.digest(), cx);
         self.begin_flight(to, Some(outgoing));
         offer
     }
@@ -272,7 +186,6 @@ impl<S: DotStore> AntiEntropy<S> {
         &mut self,
         outgoing: &Outgoing,
         digest: Digest,
-        whole: Option<Box<Changes<S>>>,
         cx: &impl Context<Self>,
     ) -> Message<S> {
         let length = outgoing.bytes.len() as u64;
@@ -280,14 +193,13 @@ impl<S: DotStore> AntiEntropy<S> {
             return outgoing.header().with(Body::DigestOffer { length });
         }
         let body = Body::Offer { length, digest: Digest::default() };
-        let newer = outgoing.newer.iter().map(|(form, header, bytes)| (*form, *header, bytes.len() as u64));
-        let offer = TransferMessage { header: outgoing.header(), body, whole, newer: newer.collect() };
+        let offer = TransferMessage { header: outgoing.header(), body, store: PhantomData };
         self.shortened(short::Body::Offer(offer), digest, cx)
     }
 
-    const fn next_header(&mut self) -> Header {
+    const fn next_id(&mut self) -> (Epoch, u64) {
         self.transfers = self.transfers.saturating_add(1);
-        Header { id: (self.actor().epoch, self.transfers), bit: false }
+        (self.actor().epoch, self.transfers)
     }
 
     pub(super) fn on_transfer(
@@ -415,7 +327,6 @@ impl<S: DotStore> AntiEntropy<S> {
 
     fn on_reply(&mut self, from: NodeId, header: Header, reply: Reply, cx: &mut impl Context<Self>) {
         let Some(flight) = self.flights.get_mut(&from) else { return };
-        flight.transfer.iter_mut().for_each(|outgoing| outgoing.select_form(header));
         let Some(outgoing) = flight.transfer.as_mut().filter(|outgoing| outgoing.id == header.id) else {
             return;
         };
@@ -457,7 +368,7 @@ impl<S: DotStore> AntiEntropy<S> {
                 && (outgoing.is_answered || self.unwritten == 0)
                 && outgoing.window.take_offer(Self::chunk_bytes(cx))
             {
-                let offer = self.offer(outgoing, flight.digest.clone(), None, cx);
+                let offer = self.offer(outgoing, flight.digest.clone(), cx);
                 // The offer need not wait for an fsync, because its content is durable: either the peer has
                 // replied to the first offer, or no entry is waiting for the disk.
                 cx.send_immediate(*peer, offer);
