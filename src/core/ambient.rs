@@ -76,6 +76,14 @@ impl Epoch {
     }
 }
 
+#[cfg(feature = "crdt")]
+impl crate::clock::Timestamp {
+    /// The system's clock, in milliseconds since 1970.
+    pub(crate) fn system_wall_ms() -> u64 {
+        wall_clock().as_millis().try_into().unwrap_or(u64::MAX)
+    }
+}
+
 #[cfg(feature = "events")]
 impl EventId {
     /// A new id: a random 128-bit number of this process, plus a counter. It is unique, but not secret.

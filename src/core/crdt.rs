@@ -15,7 +15,7 @@
 //! | a set that only grows, or removes for good | [`GSet`], [`TwoPhaseSet`] | both count |
 //! | a sequence | [`List`] | both count; a removal wins over a move |
 //! | a struct of any of these | `Document` (feature `derive`) | each field decides |
-//! | a map of records | [`RecordMap`] | a removal wins over an update |
+//! | a map of records, or of counters that you remove | [`RecordMap`] | a removal wins over an update |
 //! | a map of any of these, maps included | [`OrMap`] | an update survives a removal |
 //! | | [`LwwMap`] | the later of update and removal wins |
 //!
@@ -75,7 +75,7 @@
 
 // | file | content |
 // |---|---|
-// | `kernel.rs` | states, deltas, and how they join |
+// | `kernel.rs`, `refusal.rs` | states, deltas, and how they join |
 // | `store.rs`, `table.rs`, `sorted.rs`, `bits.rs` | the stores that all types consist of |
 // | `replica.rs`, `dot_set.rs` | the source of events, and what they supersede |
 // | `journal.rs`, `packing.rs` | short patches, and lists as runs |
@@ -101,6 +101,7 @@ mod packing;
 #[cfg(feature = "serde")]
 mod plain;
 mod record_map;
+mod refusal;
 mod register;
 mod replica;
 mod report;
@@ -133,7 +134,7 @@ use document::Unread;
 pub use document::{Document, Fields};
 pub use flag::{DisableWinsFlag, EnableWinsFlag};
 use kernel::Scope;
-pub use kernel::{Crdt, Delta, DotStore, Join, Patch, Refusal};
+pub use kernel::{Crdt, Delta, DotStore, Join, Patch};
 pub use list::{ItemId, List, ListFollower, ListOp, Splice};
 pub use map::{LwwMap, MapOp, OrMap};
 #[cfg(feature = "serde")]
@@ -141,6 +142,7 @@ pub use plain::Plain;
 #[cfg(feature = "derive")]
 pub use quorate_derive::Fields;
 pub use record_map::{RecordMap, RecordMapOp};
+pub use refusal::Refusal;
 pub use register::{LwwRegister, MaxRegister, MinRegister, MvRegister};
 pub use replica::{Change, Replica};
 pub use report::Keys;

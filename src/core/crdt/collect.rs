@@ -53,7 +53,7 @@ impl<S: DotStore> Crdt<S> {
     /// cases, because a collection is a change like any other.
     ///
     /// # Errors
-    /// [`Refusal::EpochInUse`]. Nothing has changed.
+    /// [`Refusal::EpochInUse`] or [`Refusal::OtherState`]. Nothing has changed.
     pub fn collect(&mut self, replica: &mut Replica, stable: &CausalContext) -> Result<Delta<S>, Refusal> {
         self.collect_with(replica, self.collector(stable))
     }
@@ -64,7 +64,7 @@ impl<S: DotStore> Crdt<S> {
     /// Let only one replica compact or collect: with several, replicas converge, but items can change their order.
     ///
     /// # Errors
-    /// [`Refusal::EpochInUse`]. Nothing has changed.
+    /// [`Refusal::EpochInUse`] or [`Refusal::OtherState`]. Nothing has changed.
     pub fn compact(&mut self, replica: &mut Replica, stable: &Self) -> Result<Delta<S>, Refusal> {
         let entries = stable.live();
         let collector = self.collector(stable.seen());

@@ -40,7 +40,7 @@ macro_rules! counter {
                 self.0.sum(ended, |total, more| total.checked_add(*more));
             }
 
-            forward_to_store!(Part::Counter);
+            forward_to_store!(Part::Counter | Part::ReturningCounter);
         }
     };
 }
@@ -51,7 +51,8 @@ counter! {
     /// | concurrently | result |
     /// |---|---|
     /// | two additions | both count |
-    /// | addition, removal of the counter from a map | all that the adding actor added since it last saw a removal remains; the rest is gone |
+    ///
+    /// To remove counters from a map, use a [`RecordMap`](super::RecordMap).
     GCounter, u64, u128
 }
 counter! {
@@ -60,7 +61,8 @@ counter! {
     /// | concurrently | result |
     /// |---|---|
     /// | two additions | both count |
-    /// | addition, removal of the counter from a map | all that the adding actor added since it last saw a removal remains; the rest is gone |
+    ///
+    /// To remove counters from a map, use a [`RecordMap`](super::RecordMap).
     PnCounter, i64, i128
 }
 
@@ -117,8 +119,8 @@ dot_store! {
     /// |---|---|
     /// | all operations | all count |
     ///
-    /// **A node that is restored from a backup may use its rights twice**, and the counter can then fall below zero. The same
-    /// holds if the counter is removed from a map while it is used. [`value`](Self::value) is 0 in these cases.
+    /// **A node that is restored from a backup may use its rights twice**, and the counter can then fall below zero. Its
+    /// [`value`](Self::value) is then 0.
     pub BoundedCounter<>(Entries<Account>)
 }
 
@@ -179,5 +181,5 @@ impl DotStore for BoundedCounter {
         self.0.sum(ended, Account::checked_add);
     }
 
-    forward_to_store!(Part::Counter);
+    forward_to_store!(Part::Counter | Part::ReturningCounter);
 }

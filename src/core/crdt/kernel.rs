@@ -11,14 +11,13 @@
 //! search, copy and convert stores (see the fields of `Join`).
 
 use alloc::vec::Vec;
-use core::fmt;
 use core::ops::Deref;
 
 use super::dot_set::DotSet;
 use super::journal::Journal;
 use super::packing::Form;
 use super::store::Derived;
-use super::{Change, Collector, Replica};
+use super::{Change, Collector, Refusal, Replica};
 use crate::clock::{CausalContext, Dot};
 
 /// A conflict-free replicated data type: the entries that are visible in a set of events.
@@ -78,66 +77,6 @@ pub trait DotStore: Clone + Default + PartialEq {
     }
 }
 
-/// Why an operation was refused. Nothing has changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
-#[non_exhaustive]
-pub enum Refusal {
-    /// The state already has an event with the replica's next dot. A second process uses the same epoch, or the replica was
-    /// created for another state. Create a new [`Replica`] with a new random epoch.
-    EpochInUse,
-    /// The counter has reached the end of its range.
-    Overflow,
-    /// The replica has no right to decrement the counter by so much. Another replica must transfer rights to it.
-    InsufficientRights,
-    /// A grow-only set removes nothing, and a two-phase set never adds again what was removed.
-    Final,
-    /// [`max_unwritten`](super::sync::Config::max_unwritten) changes wait for the disk.
-    Full,
-    /// The node to retire was never a replica.
-    UnknownReplica,
-    /// There are [`max_replicas`](super::sync::Config::max_replicas) replicas already.
-    TooManyReplicas,
-    /// A key or a value does not [read back as written](crate::machine::Context::can_encode).
-    Unreadable,
-    /// An index is beyond the end of the list.
-    OutOfRange,
-    /// The list has no position for the neighbour that an operation names: it is collected, or was never in this list.
-    UnknownNeighbour,
-    /// The [`RecordMap`](super::RecordMap) lacks the key of an update: it is removed, or was never inserted.
-    UnknownKey,
-}
-crate::id::no_nodes_inside!(Refusal);
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::EpochInUse => {
-                "the replica's epoch is in use: create the replica again, with a new random epoch"
-            }
-            Self::Overflow => "the counter has reached the end of its range",
-            Self::InsufficientRights => {
-                "the replica has too few rights: another one must transfer rights to it"
-            }
-            Self::Final => "the element was added or removed for good",
-            Self::Full => "too many changes wait for the disk: try again later",
-            Self::UnknownReplica => "the node was never a replica: check its id",
-            Self::TooManyReplicas => "max_replicas is reached: raise it on all nodes",
-            Self::Unreadable => {
-                "the value does not read back as written: check its serde attributes, or use SelfDescribing"
-            }
-            Self::OutOfRange => "the index is beyond the end of the list: read its length again",
-            Self::UnknownNeighbour => {
-                "the neighbour has no position in the list: read the list again, and name another item"
-            }
-            Self::UnknownKey => "the map has no record with this key: drop the update, or insert the record",
-        })
-    }
-}
-
-impl core::error::Error for Refusal {}
-
 /// The events that a state or a delta contains.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
@@ -169,7 +108,7 @@ impl History {
 
     /// Whether `store` contains a `part` of this kind. This history must cover all entries of `store`: a join
     /// into an empty store then copies nothing except the parts that it searches for.
-    fn finds<S: DotStore>(&self, part: Part, store: &S) -> bool {
+    pub(super) fn finds<S: DotStore>(&self, part: Part, store: &S) -> bool {
         let mut found = S::default();
         found.join(store, &Join { search: Some(part), ..Join::new(Some(self), self, Scope::Delta) });
         !found.is_empty()
@@ -227,6 +166,8 @@ pub(super) enum Part {
     #[cfg(feature = "derive")]
     Unread,
     Counter,
+    /// A counter outside a `RecordMap`, whose count a concurrent increment would bring back after a removal.
+    ReturningCounter,
     /// A position in a list (see `list.rs`).
     Place,
     /// A list position that has arrived before its parent position or its item.
@@ -421,10 +362,14 @@ impl<S: DotStore> Crdt<S> {
         // the same dot would make replicas diverge without noticing.
         let end = if let Some(end) = self.history.seen.end_before(next) {
             Some(end)
-        } else if self.history.seen.last(next.actor) < next.seq {
-            None
-        } else {
+        } else if self.history.seen.last(next.actor) >= next.seq {
             return Err(Refusal::EpochInUse);
+        } else if next.seq > 1 {
+            // The replica gave its previous event to another state. That would be a gap in our causal context
+            // for ever, and each further change of the other state would add one.
+            return Err(Refusal::OtherState);
+        } else {
+            None
         };
         let mut change = Change::new(replica);
         let mut store = mutate(&mut self.store, &mut change)?;

@@ -5,7 +5,7 @@ use core::borrow::Borrow;
 use core::mem::replace;
 use core::ops::RangeBounds;
 
-use super::kernel::History;
+use super::kernel::{History, Part};
 use super::store::{Derived, DotMap, dot_store, forward_to_store};
 use super::{Change, Collector, DotStore, Join, Keys, LwwRegister, Refusal, Scope};
 use crate::clock::{CausalContext, Dot};
@@ -19,7 +19,7 @@ use crate::clock::{CausalContext, Dot};
 pub enum MapOp<K, O> {
     /// Changes the value of a key. A missing key begins with an empty value.
     Update(K, O),
-    /// Removes a key with its value.
+    /// Removes a key with its value. [Refused](Refusal::RemovesCounter) if the value has a count.
     Remove(K),
 }
 
@@ -83,7 +83,7 @@ dot_store! {
     /// | two updates of a key | both have their effect, by the rules of the value's type |
     /// | update, remove | the update remains; what the remover had seen is gone |
     ///
-    /// Of a record, only the updated fields would remain. For records, use a [`RecordMap`](super::RecordMap).
+    /// Of a record, only the updated fields would remain. For records, and for counters that you remove, use a [`RecordMap`](super::RecordMap).
     ///
     /// A key exists while its value has any entry. A removed key leaves nothing behind, except for the
     /// [tombstones of lists](super::List#tombstones). An update that writes nothing does not retain its key: adding 0 to a counter,
@@ -102,7 +102,10 @@ impl<K: Ord + Clone, S: DotStore> DotStore for OrMap<K, S> {
         change.is_in_map = true;
         match op {
             MapOp::Update(key, op) => self.0.update(key, op, change).map(Self),
-            MapOp::Remove(key) => Ok(Self(self.0.remove(&key, change))),
+            MapOp::Remove(key) => {
+                check_removal(self.0.values.get(&key))?;
+                Ok(Self(self.0.remove(&key, change)))
+            }
         }
     }
 
@@ -115,6 +118,17 @@ impl<K: Ord + Clone, S: DotStore> DotStore for OrMap<K, S> {
     }
 
     forward_to_store!();
+}
+
+/// Refuses the removal of a value that contains a count. An increment carries the running total of its
+/// author, so one that is concurrent with the removal would bring the whole total back.
+fn check_removal<S: DotStore>(value: Option<&S>) -> Result<(), Refusal> {
+    let Some(value) = value else { return Ok(()) };
+    let mut dots = Vec::new();
+    value.dots(&mut dots);
+    dots.sort_unstable();
+    let entries = History::of(dots.into_iter().collect());
+    if entries.finds(Part::ReturningCounter, value) { Err(Refusal::RemovesCounter) } else { Ok(()) }
 }
 
 /// The value of a key in an [`OrMap`], with a cached flag for whether it is [vacant](DotStore::is_vacant) and
@@ -191,8 +205,7 @@ impl<S: DotStore> DotStore for Tenant<S> {
 }
 
 dot_store! {
-    /// A map in which the later of an update and a removal wins (LWW-map). Call
-    /// [`Replica::set_wall_time`](super::Replica::set_wall_time) before a change.
+    /// A map in which the later of an update and a removal wins (LWW-map).
     ///
     /// | concurrently | result |
     /// |---|---|
@@ -215,7 +228,10 @@ impl<K: Ord + Clone, S: DotStore> DotStore for LwwMap<K, S> {
         change.is_in_map = true;
         let (key, op) = match op {
             MapOp::Update(key, op) => (key, Some(op)),
-            MapOp::Remove(key) => (key, None),
+            MapOp::Remove(key) => {
+                check_removal(self.0.values.get(&key).map(|slot| &slot.value))?;
+                (key, None)
+            }
         };
         self.0.update(key, op, change).map(Self)
     }

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use core::borrow::Borrow;
 use core::ops::RangeBounds;
 
-use super::kernel::History;
+use super::kernel::{History, Part};
 use super::map::{Slot, keyed};
 use super::sorted::SortedMap;
 use super::store::{DotMap, dot_store, forward_to_store};
@@ -60,8 +60,7 @@ dot_store! {
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 #[non_exhaustive]
 pub enum RecordMapOp<K, O> {
-    /// Applies the operations to an empty value, and inserts the result. It replaces the present value of the key. Call
-    /// [`Replica::set_wall_time`](super::Replica::set_wall_time) before.
+    /// Applies the operations to an empty value, and inserts the result. It replaces the present value of the key.
     Insert(K, Vec<O>),
     /// Changes the value of a key. A missing key is [refused](Refusal::UnknownKey), because the update alone would be a part of a record.
     Update(K, O),
@@ -186,7 +185,10 @@ impl<S: DotStore> DotStore for Versions<S> {
     }
 
     fn join(&mut self, other: &Self, join: &Join<'_>) {
-        self.0.join(&other.0, join);
+        // A concurrent increment goes into the removed version, where no reader sees it.
+        if join.search != Some(Part::ReturningCounter) {
+            self.0.join(&other.0, join);
+        }
     }
 
     fn is_changed_by(&self, other: &Self, join: &Join<'_>) -> bool {

@@ -43,7 +43,7 @@ dot_store! {
     /// A last-writer-wins register (LWW-register). The operation is the new value.
     ///
     /// Timestamps decide only between concurrent writes. A write replaces all that its replica has seen, even if a wrong clock
-    /// gave that a timestamp far in the future. Call [`Replica::set_wall_time`](super::Replica::set_wall_time) before a write.
+    /// gave that a timestamp far in the future.
     ///
     /// | concurrently | result |
     /// |---|---|

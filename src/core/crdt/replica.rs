@@ -2,6 +2,7 @@
 
 use super::dot_set::DotSet;
 use super::kernel::History;
+use super::store::Derived;
 use super::{DotStore, Join, Refusal, Scope};
 use crate::clock::{Actor, CausalContext, Dot, DotRange, Epoch, HybridClock, Timestamp};
 use crate::id::NodeId;
@@ -14,7 +15,7 @@ const MAX_AHEAD_MS: u64 = 60_000;
 /// Create a new one at every start, with a new random epoch. Then no event is ever confused with another, even if the process
 /// starts from an old backup or from a copy of another node's state. For the same reason, the handle cannot be cloned.
 ///
-/// Use one handle for each state. The events that it gives to another state are gaps in this one, and each gap takes space for ever.
+/// Each state needs a handle of its own. A change of a second state is [refused](Refusal::OtherState).
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub struct Replica {
@@ -23,17 +24,23 @@ pub struct Replica {
     seq: u64,
     clock: HybridClock,
     wall_ms: u64,
+    /// If set, each timestamp first reads `wall_ms` from here.
+    #[cfg_attr(feature = "check", permute(skip))]
+    wall_clock: Derived<Option<fn() -> u64>>,
 }
 
 impl Replica {
     /// The handle of a process of `node` that has just started. Draw `epoch` at random from all 64-bit numbers.
+    ///
+    /// It reads no clock, so [set its wall time](Self::set_wall_time) before each last-writer-wins change.
     #[must_use]
     pub const fn new(node: NodeId, epoch: Epoch) -> Self {
         let actor = Actor { node, epoch };
-        Self { actor, seq: 0, clock: HybridClock::new(MAX_AHEAD_MS), wall_ms: 0 }
+        Self { actor, seq: 0, clock: HybridClock::new(MAX_AHEAD_MS), wall_ms: 0, wall_clock: Derived(None) }
     }
 
-    /// The handle of a process of `node` that has just started, with a [random epoch](Epoch::random).
+    /// The handle of a process of `node` that has just started, with a [random epoch](Epoch::random). Its
+    /// last-writer-wins changes read the system's clock.
     #[cfg(feature = "std")]
     #[must_use]
     #[cfg_attr(
@@ -42,7 +49,7 @@ impl Replica {
     )]
     #[allow(deprecated, reason = "this function has the same warning")]
     pub fn fresh(node: NodeId) -> Self {
-        Self::new(node, Epoch::random())
+        Self { wall_clock: Derived(Some(Timestamp::system_wall_ms)), ..Self::new(node, Epoch::random()) }
     }
 
     /// The handle of a process that continues after its change number `seq`: only for checks, which explore many
@@ -60,10 +67,12 @@ impl Replica {
         self.actor
     }
 
-    /// Sets the wall time, in milliseconds since an origin that all nodes share. Only last-writer-wins types use it: call this
-    /// before each change of one. Until then the time is 0, and the change loses against concurrent ones that have a time.
+    /// Sets the wall time, in milliseconds since an origin that all nodes share. Only last-writer-wins types and insertions
+    /// into a [`RecordMap`](super::RecordMap) use it. From now on the replica does not read the system's clock, so call this before
+    /// each such change.
     pub const fn set_wall_time(&mut self, wall_ms: u64) {
         self.wall_ms = wall_ms;
+        self.wall_clock.0 = None;
     }
 
     /// Gives back the sequence numbers of the last `events` events, so that they are used again. Only for a
@@ -87,7 +96,7 @@ pub(super) struct OwnReplica(pub(super) Replica);
 
 impl Clone for OwnReplica {
     fn clone(&self) -> Self {
-        Self(Replica { ..self.0 })
+        Self(Replica { wall_clock: self.0.wall_clock.clone(), ..self.0 })
     }
 }
 
@@ -191,7 +200,10 @@ impl<'a> Change<'a> {
     /// It is greater than `newest`, unless `newest` is too far ahead of the wall clock: a node with a wrong clock must not drag
     /// the others along.
     pub fn timestamp(&mut self, newest: Option<Timestamp>) -> Timestamp {
-        let Replica { clock, wall_ms, .. } = &mut *self.replica;
+        let Replica { clock, wall_ms, wall_clock, .. } = &mut *self.replica;
+        if let Some(read) = wall_clock.0 {
+            *wall_ms = read();
+        }
         if let Some(newest) = newest {
             // `observe` fails and leaves our clock alone if `newest` is too far in the future. That is fine:
             // our write supersedes the old entry by its dot, whatever the timestamps are.

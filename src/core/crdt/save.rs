@@ -84,8 +84,6 @@ impl<S: DotStore + Serialize + DeserializeOwned> Crdt<S> {
     /// The state that [`save`](Self::save) wrote, and a replica of `node` with a new random epoch. So no dot is used twice, however
     /// old the bytes are and however often they are loaded. Each epoch with a change remains in the causal context, with 32 bytes.
     ///
-    /// The replica reads no clock: [set its wall time](super::Replica::set_wall_time) before each last-writer-wins change.
-    ///
     /// # Errors
     /// As for [`from_saved`](Self::from_saved).
     #[cfg(feature = "std")]

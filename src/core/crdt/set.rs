@@ -115,7 +115,7 @@ set! {
     RemoveWinsSet, DisableWinsFlag
 }
 set! {
-    /// A last-writer-wins set (LWW-element-set). Call [`Replica::set_wall_time`](super::Replica::set_wall_time) before a change.
+    /// A last-writer-wins set (LWW-element-set).
     ///
     /// | concurrently | result |
     /// |---|---|

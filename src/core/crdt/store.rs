@@ -35,7 +35,7 @@ pub(super) use dot_store;
 /// Implements the methods of [`DotStore`] that a wrapper around a single store simply forwards. If a `Part`
 /// is given, a join that searches for that part (see `Join::search`) finds this wrapper.
 macro_rules! forward_to_store {
-    ($($part:expr)?) => {
+    ($($part:pat)?) => {
         #[inline]
         fn is_empty(&self) -> bool {
             self.0.is_empty()
@@ -56,7 +56,7 @@ macro_rules! forward_to_store {
 
         #[inline]
         fn join(&mut self, other: &Self, join: &$crate::crdt::Join<'_>) {
-            $(if join.search == Some($part) {
+            $(if matches!(join.search, Some($part)) {
                 return self.clone_from(other);
             })?
             self.0.join(&other.0, join);
