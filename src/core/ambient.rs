@@ -80,7 +80,8 @@ impl Epoch {
 impl crate::clock::Timestamp {
     /// The system's clock, in milliseconds since 1970.
     pub(crate) fn system_wall_ms() -> u64 {
-        wall_clock().as_millis().try_into().unwrap_or(u64::MAX)
+        let elapsed = wall_clock().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        elapsed.as_millis().try_into().unwrap_or(u64::MAX)
     }
 }
 

@@ -123,7 +123,7 @@ mod unread;
 pub mod derived {
     pub use serde::ser::SerializeMap;
 
-    pub use super::document::{Accessor, Column};
+    pub use super::document::{Accessor, Coded, Column, Reader, Writer};
 }
 
 pub use collect::Collector;
@@ -135,7 +135,7 @@ pub use document::{Document, Fields};
 pub use flag::{DisableWinsFlag, EnableWinsFlag};
 use kernel::Scope;
 pub use kernel::{Crdt, Delta, DotStore, Join, Patch};
-pub use list::{ItemId, List, ListFollower, ListOp, Splice};
+pub use list::{ItemId, List, ListFollower, ListOp, Replacement, Splice};
 pub use map::{LwwMap, MapOp, OrMap};
 #[cfg(feature = "serde")]
 pub use plain::Plain;

@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 use arbitrary::{Arbitrary, Result, Unstructured};
 
 use super::sync::{Cell, Changes, Message, Snapshot};
-use super::{Crdt, Delta, DotStore, ListOp, Patch, Replica};
-use crate::clock::Epoch;
+use super::{Crdt, Delta, DotStore, ItemId, ListOp, Patch, Replacement, Replica};
+use crate::clock::{Actor, Dot, Epoch};
 use crate::id::NodeId;
 
 /// The limit on the number of changes and joins in one simulation.
@@ -39,18 +39,27 @@ impl<'a, S: DotStore<Op: Arbitrary<'a>>> Arbitrary<'a> for Crdt<S> {
     }
 }
 
-/// Generates only small indices, so that most operations are in range.
+/// Names only the first items of the replicas in `replicate`, so that most operations have an effect.
 impl<'a, T: Arbitrary<'a>> Arbitrary<'a> for ListOp<T> {
     fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
-        let (from, to) = (u.int_in_range(0..=3)?, u.int_in_range(0..=3)?);
+        let mut id = || {
+            let node = u.int_in_range(1..=3)?;
+            let actor = Actor { node: NodeId(node), epoch: Epoch(node) };
+            Ok(ItemId(Dot { actor, seq: 2 * u.int_in_range(1..=3)? }))
+        };
+        let (item, neighbour) = (id()?, id()?);
         Ok(match u.int_in_range(0..=9)? {
-            0 | 1 => Self::Push(u.arbitrary()?),
-            2 => Self::Splice { index: to, remove: from, values: u.arbitrary()? },
-            3 | 4 => Self::Insert(to, u.arbitrary()?),
-            5 => Self::Remove(from),
-            6 | 7 => Self::Move { from, to },
-            8 => Self::RemoveItem(u.arbitrary()?),
-            _ => Self::MoveItem { item: u.arbitrary()?, to },
+            0..=2 => Self::Push(u.arbitrary()?),
+            3 => Self::PushFront(u.arbitrary()?),
+            4 => Self::InsertBefore(neighbour, u.arbitrary()?),
+            5 => Self::InsertAfter(neighbour, u.arbitrary()?),
+            6 => Self::RemoveItem(item),
+            7 => Self::MoveBefore { item, neighbour },
+            8 => Self::MoveAfter { item, neighbour },
+            _ => {
+                let removed = [item.0, neighbour.0].into_iter().collect();
+                Self::Replace(Replacement { next: Some(item), removed, values: u.arbitrary()? })
+            }
         })
     }
 }

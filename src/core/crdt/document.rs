@@ -21,7 +21,8 @@ use super::packing::Form;
 use super::store::Derived;
 use super::{Change, Collector, DotStore, Join, Keys, Plain, Refusal};
 use crate::clock::{CausalContext, Dot};
-use coding::{Coded, Coding, Reader, Tag, Writer};
+pub use coding::{Coded, Reader, Writer};
+use coding::{Coding, Tag};
 use opaque::Unknown;
 pub(super) use unread::Unread;
 

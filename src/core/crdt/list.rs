@@ -10,6 +10,7 @@
 
 mod follower;
 mod garbage;
+mod op;
 mod order;
 mod place;
 mod splice;
@@ -29,6 +30,7 @@ use super::{Change, Collector, DotStore, Join, Keys, Refusal, Scope, Unread};
 use crate::clock::Dot;
 pub use follower::{ListFollower, Splice};
 use garbage::Garbage;
+pub use op::{ListOp, Replacement};
 #[cfg(feature = "serde")]
 pub(super) use place::STRIDE;
 pub(super) use place::{Place, Places};
@@ -38,76 +40,7 @@ use tree::Tree;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
-pub struct ItemId(Dot);
-
-/// An operation on a [`List`]. An index beyond the list is [refused](Refusal::OutOfRange).
-///
-/// An index counts in the list as it is when the operation is applied. If changes of other replicas can arrive after you have read
-/// the list, name the item and its neighbour by their [ids](List::id).
-///
-/// A neighbour that has moved counts at its new position. A removed one stands for the gap that it has left between the remaining
-/// items. Once that position is [collected](List#tombstones), the operation is [refused](Refusal::UnknownNeighbour). If the
-/// neighbour had moved, and an earlier position of it remains, it stands for that one instead.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
-pub enum ListOp<T> {
-    /// Inserts a value at the end.
-    Push(T),
-    /// Inserts a value, which then has this index.
-    Insert(usize, T),
-    /// Removes the item at an index.
-    Remove(usize),
-    /// Moves the item at an index.
-    Move {
-        /// Its index before the move.
-        from: usize,
-        /// Its index after the move.
-        to: usize,
-    },
-    /// Removes an item. Has no effect if the list does not contain it.
-    RemoveItem(ItemId),
-    /// Moves an item. Has no effect if the list does not contain it.
-    MoveItem {
-        /// The item.
-        item: ItemId,
-        /// Its index after the move.
-        to: usize,
-    },
-    /// Inserts a value directly before a neighbour.
-    InsertBefore(ItemId, T),
-    /// Inserts a value directly after a neighbour.
-    InsertAfter(ItemId, T),
-    /// Moves an item directly before a neighbour. Has no effect if the list does not contain the item.
-    MoveBefore {
-        /// The item.
-        item: ItemId,
-        /// The item that then follows it.
-        neighbour: ItemId,
-    },
-    /// Moves an item directly after a neighbour. Has no effect if the list does not contain the item.
-    MoveAfter {
-        /// The item.
-        item: ItemId,
-        /// The item that then precedes it.
-        neighbour: ItemId,
-    },
-    /// Replaces adjacent items, as an editor does when it pastes over a selection. If they reach beyond the list, nothing changes.
-    ///
-    /// The list changes exactly as by a [`Remove`](Self::Remove) for each item and then an [`Insert`](Self::Insert) for each value, in
-    /// [one change](super::Crdt::apply_all). So replicas of every release join its delta.
-    ///
-    /// If changes of other replicas can arrive after you have read the list, as they do under the driver,
-    /// `index` may by then point at other items. Use [`List::splice_ops`] there.
-    Splice {
-        /// The index of the first removed item, and then of the first value.
-        index: usize,
-        /// How many items to remove.
-        remove: usize,
-        /// The values to insert.
-        values: Vec<T>,
-    },
-}
+pub struct ItemId(pub(super) Dot);
 
 /// An ordered list of values (Fugue). An edit, its join and a look-up take logarithmic time.
 ///
@@ -182,7 +115,7 @@ pub enum ListOp<T> {
 ///     let mut queue = Crdt::<List<u32>>::default();
 ///     let _ = queue.apply(&mut me, ListOp::Push(0))?;
 ///     for job in 1..10_000 {
-///         let _ = queue.apply_all(&mut me, [ListOp::Push(job), ListOp::Remove(0)])?;
+///         let _ = queue.apply_all(&mut me, [ListOp::Push(job), queue.remove_op(0)?])?;
 ///     }
 ///     let stable = queue.clone(); // a sole replica waits for nobody
 ///     let _ = queue.compact(&mut me, &stable)?;
@@ -316,30 +249,24 @@ impl<T> List<T> {
         delta
     }
 
-    fn insert(&mut self, index: usize, value: T, change: &mut Change<'_>) -> Result<Self, Refusal>
+    fn insert(&mut self, index: usize, value: T, change: &mut Change<'_>) -> Self
     where
         T: Clone,
     {
-        if index > self.len() {
-            return Err(Refusal::OutOfRange);
-        }
         let places = self.place(index, None, change);
-        Ok(Self::unindexed(self.items.insert(change.event(), value), places))
+        Self::unindexed(self.items.insert(change.event(), value), places)
     }
 
-    /// Appends a value after all items, including the ones that this release cannot decode. We show those in
-    /// the index for the duration of the insertion. Otherwise the new item would land before them, and jump
-    /// the queue.
-    fn push(&mut self, value: T, change: &mut Change<'_>) -> Result<Self, Refusal>
-    where
-        T: Clone,
-    {
+    /// Calls `insert` with the index behind all items, including the ones that this release cannot decode. We
+    /// show those in the index for the duration of the insertion. Otherwise a new item would land before
+    /// them, and jump the queue.
+    fn at_end<R>(&mut self, insert: impl FnOnce(&mut Self, usize) -> R) -> R {
         let mut unknown = Vec::new();
         self.unread.dots(&mut unknown);
         self.show_all(&unknown, true);
-        let delta = self.insert(self.len(), value, change);
+        let result = insert(self, self.len());
         self.show_all(&unknown, false);
-        delta
+        result
     }
 
     fn show_all(&mut self, items: &[Dot], is_shown: bool) {
@@ -415,24 +342,23 @@ impl<T: Clone + PartialEq> DotStore for List<T> {
 
     fn apply(&mut self, op: ListOp<T>, change: &mut Change<'_>) -> Result<Self, Refusal> {
         match op {
-            ListOp::Push(value) => self.push(value, change),
-            ListOp::Insert(index, value) => self.insert(index, value, change),
-            ListOp::Remove(index) => Ok(self.remove(self.id(index).ok_or(Refusal::OutOfRange)?, change)),
-            ListOp::Splice { index, remove, values } => self.splice(index, remove, values, change),
-            ListOp::Move { from, to } => self.relocate(from, to, change),
+            ListOp::Push(value) => Ok(self.at_end(|list, end| list.insert(end, value, change))),
+            ListOp::PushFront(value) => Ok(self.insert(0, value, change)),
             ListOp::RemoveItem(item) => Ok(self.remove(item, change)),
-            ListOp::MoveItem { item, to } => match self.index_of(item) {
-                Some(from) => self.relocate(from, to, change),
-                None => Ok(Self::default()),
-            },
+            ListOp::Replace(replacement) => self.replace(replacement, change),
+            ListOp::Reserved1(never)
+            | ListOp::Reserved2(never)
+            | ListOp::Reserved3(never)
+            | ListOp::Reserved5(never)
+            | ListOp::Reserved10(never) => match never {},
             ListOp::InsertBefore(neighbour, value) => {
                 let index = self.before(neighbour)?;
-                let delta = self.insert(index, value, change)?;
+                let delta = self.insert(index, value, change);
                 Ok(self.keep_at(neighbour, index + 1, delta, change))
             }
             ListOp::InsertAfter(neighbour, value) => {
                 let index = self.after(neighbour)?;
-                let delta = self.insert(index, value, change)?;
+                let delta = self.insert(index, value, change);
                 Ok(self.keep_at(neighbour, index, delta, change))
             }
             ListOp::MoveBefore { item, neighbour } => {

@@ -24,7 +24,7 @@ use crate::crdt::bits::Bits;
 /// let mut list = Crdt::<List<char>>::default();
 /// let mut follower = ListFollower::default();
 /// let mut view = Vec::new();
-/// for op in [ListOp::Push('a'), ListOp::Push('b'), ListOp::Move { from: 1, to: 0 }] {
+/// for op in [ListOp::Push('a'), ListOp::Push('b'), ListOp::PushFront('c')] {
 ///     let _ = list.apply(&mut replica, op)?;
 ///     for splice in follower.follow(&list) {
 ///         view.splice(splice.range, splice.values);

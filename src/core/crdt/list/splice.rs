@@ -1,93 +1,53 @@
-//! Replaces a range of a list, by index or by id.
-//!
-//! `ListOp::Splice` removes and inserts adjacent items a whole run at a time. It creates exactly the dots and
-//! places that the equivalent single operations would, so any release can join the delta.
+//! Applies a [`Replacement`], which removes and inserts adjacent items a whole run at a time. It creates
+//! exactly the dots and places that the equivalent single operations would.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use core::ops::Range;
 
 use super::place::STRIDE;
 use super::tree::Tree;
-use super::{ItemId, List, ListOp};
+use super::{List, Places, Replacement};
+use crate::clock::Dot;
 use crate::crdt::{Change, Refusal};
 
-impl<T> List<T> {
-    /// Returns operations that replace the items in `range` with `values`. Apply them as
-    /// [one change](crate::crdt::Crdt::apply_all).
-    ///
-    /// Unlike [`ListOp::Splice`], the operations name items by their ids. So they remove exactly the items
-    /// that are in `range` now, even if changes of other replicas arrive before you apply them. An item that
-    /// is inserted into the range meanwhile remains. There is one operation for each item and each value, so
-    /// `Splice` is faster where nothing can arrive in between.
-    ///
-    /// The values stay together, directly before the item that is now at `range.start`, or at the end of the
-    /// list if there is none. A single value that replaces nothing goes directly after the preceding item
-    /// instead, if there is one, so that another replica's insertion cannot split a word that is being typed.
-    /// [`ListOp`] describes what happens if that neighbour is moved or removed meanwhile.
-    ///
-    /// ```
-    /// use quorate::clock::Epoch;
-    /// use quorate::crdt::{Crdt, List, ListOp, Replica};
-    /// use quorate::id::NodeId;
-    ///
-    /// let mut me = Replica::new(NodeId(1), Epoch(0x5eed));
-    /// let mut text = Crdt::<List<char>>::default();
-    /// let _ = text.apply_all(&mut me, "buy milk".chars().map(ListOp::Push))?;
-    ///
-    /// let ops = text.splice_ops(4..8, "tea".chars())?;
-    /// let _ = text.apply(&mut me, ListOp::Insert(0, '*'))?; // shifts every index
-    /// let _ = text.apply_all(&mut me, ops)?;
-    /// assert_eq!(text.iter().collect::<String>(), "*buy tea");
-    /// # Ok::<(), quorate::crdt::Refusal>(())
-    /// ```
-    ///
-    /// # Errors
-    /// [`Refusal::OutOfRange`], if `range` ends beyond the list, or before its own start.
-    pub fn splice_ops(
-        &self,
-        range: Range<usize>,
-        values: impl IntoIterator<Item = T>,
-    ) -> Result<Vec<ListOp<T>>, Refusal> {
-        if range.start > range.end || range.end > self.len() {
-            return Err(Refusal::OutOfRange);
-        }
-        let values = Vec::from_iter(values);
-        let is_keystroke = range.is_empty() && values.len() == 1;
-        let previous = range.start.checked_sub(1).and_then(|index| self.id(index));
-        let next = self.id(range.start);
-
-        // Several values could follow `previous` only if we inserted them in reverse order, because a new
-        // item has no id yet. They would then form no run, and take several times the space.
-        let insertions = values.into_iter().map(|value| match (previous, next) {
-            (Some(previous), _) if is_keystroke => ListOp::InsertAfter(previous, value),
-            (_, Some(next)) => ListOp::InsertBefore(next, value),
-            (_, None) => ListOp::Push(value),
-        });
-        let removed = self.tree.0.iter().flat_map(|tree| tree.items(range.clone()));
-        Ok(insertions.chain(removed.map(ItemId).map(ListOp::RemoveItem)).collect())
-    }
-}
-
-impl<T: Clone> List<T> {
-    pub(super) fn splice(
+impl<T: Clone + PartialEq> List<T> {
+    pub(super) fn replace(
         &mut self,
-        index: usize,
-        remove: usize,
-        values: Vec<T>,
+        Replacement { next, mut removed, values }: Replacement<T>,
         change: &mut Change<'_>,
     ) -> Result<Self, Refusal> {
-        let end = index.checked_add(remove).filter(|end| *end <= self.len()).ok_or(Refusal::OutOfRange)?;
         let mut delta = Self::default();
-        if remove > 0
-            && let Some(tree) = &mut self.tree.0
-        {
-            let mut items = tree.hide(index..end);
-            items.sort();
-            delta.items = self.items.remove(&items, change);
+        match next {
+            // A mere removal needs no neighbour, so it also works if the neighbour has been collected.
+            _ if values.is_empty() => {}
+            Some(next) => {
+                let index = self.before(next)?;
+                let end = index + values.len();
+                self.insert_all(index, values, &mut delta, change);
+                delta = self.keep_at(next, end, delta, change);
+            }
+            None => self.at_end(|list, end| list.insert_all(end, values, &mut delta, change)),
         }
-        self.insert_all(index, values, &mut delta, change);
+        if !removed.is_empty() {
+            self.hide(&removed);
+            removed.sort();
+            let items = self.items.remove(&removed, change);
+            if !items.is_empty() {
+                change.combine(&mut delta, &Self::unindexed(items, Places::default()));
+            }
+        }
         Ok(delta)
+    }
+
+    /// Hides `items` in the index. Usually they are still adjacent, and can be hidden a run at a time.
+    fn hide(&mut self, items: &[Dot]) {
+        let Some(tree) = &mut self.tree.0 else { return };
+        let start = items.first().and_then(|first| tree.index_of(*first));
+        let indices = start.map(|start| start..start + items.len());
+        match indices.filter(|indices| tree.items(indices.clone()).eq(items.iter().copied())) {
+            Some(indices) => tree.hide(indices),
+            None => items.iter().for_each(|item| tree.show(*item, false)),
+        }
     }
 
     fn insert_all(&mut self, mut index: usize, values: Vec<T>, delta: &mut Self, change: &mut Change<'_>) {

@@ -18,7 +18,6 @@ use super::place::{Place, Side, later};
 use super::strays::Stray;
 use crate::clock::Dot;
 use crate::crdt::bits::Bits;
-use crate::crdt::table::Dots;
 
 /// The mark that follows the subtrees of all top-level places. The orphans come after it.
 const ROOTS_END: Mark = 2;
@@ -224,21 +223,20 @@ impl Tree {
         }
     }
 
-    /// Hides the items at these indices, and returns them.
-    pub(super) fn hide(&mut self, indices: Range<usize>) -> Dots {
-        let mut items = Dots::with_capacity(indices.len());
-        while items.len() < indices.len()
+    /// Hides the items at these indices.
+    pub(super) fn hide(&mut self, indices: Range<usize>) {
+        let mut left = indices.len();
+        while left > 0
             && let Some(Spot { mark, offset: first }) = self.order.select(indices.start)
         {
             let mut shown = self.order.offsets(mark);
             let from_first = shown.without(Bits::consecutive(0, first));
-            for offset in from_first.into_iter().take(indices.len() - items.len()) {
-                items.push(self.item(Spot { mark, offset }));
+            for offset in from_first.into_iter().take(left) {
                 shown = shown.with(offset, false);
+                left -= 1;
             }
             self.order.show(mark, shown);
         }
-        items
     }
 
     fn show_at(&mut self, Spot { mark, offset }: Spot, is_shown: bool) {
