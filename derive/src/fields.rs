@@ -67,6 +67,16 @@ pub(crate) fn implement(input: &DeriveInput) -> Result<TokenStream> {
                 ::core::result::Result::Ok(delta)
             }
 
+            fn serialize_stores<M: ::quorate::crdt::derived::SerializeStruct>(
+                &self,
+                fields: &mut M,
+            ) -> ::core::result::Result<(), M::Error> {
+                #(if !::quorate::crdt::DotStore::is_empty(&self.#members) {
+                    fields.serialize_field(#names, &self.#members)?;
+                })*
+                ::core::result::Result::Ok(())
+            }
+
             fn serialize_plain<M: ::quorate::crdt::derived::SerializeMap>(
                 &self,
                 map: &mut M,

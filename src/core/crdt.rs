@@ -79,6 +79,7 @@
 // | `store.rs`, `table.rs`, `sorted.rs`, `bits.rs` | the stores that all types consist of |
 // | `replica.rs`, `dot_set.rs` | the source of events, and what they supersede |
 // | `journal.rs`, `packing.rs` | short patches, and lists as runs |
+// | `lineage.rs`, `shape.rs` | the checks that two states have the same prunings, and the same types |
 // | `collect.rs` | garbage collection in one state |
 // | `sync.rs`, `sync/` | [anti-entropy](sync): replicas exchange their changes |
 // | `register.rs`, `flag.rs`, `counter.rs`, `set.rs`, `map.rs`, `record_map.rs`, `list.rs`, `document.rs` | the types |
@@ -95,6 +96,7 @@ mod dot_set;
 mod flag;
 mod journal;
 mod kernel;
+mod lineage;
 mod list;
 mod map;
 mod packing;
@@ -110,6 +112,7 @@ mod save;
 #[cfg(feature = "serde")]
 mod serial;
 mod set;
+mod shape;
 mod sorted;
 mod store;
 pub mod sync;
@@ -117,11 +120,11 @@ mod table;
 #[cfg(not(feature = "derive"))]
 mod unread;
 
-/// What the code of `#[derive(Fields)]` names. Not part of the API.
+/// What the code of `#[derive(Fields)]` names, and what a wrapper in our tests needs to be a field. Not part of the API.
 #[cfg(feature = "derive")]
 #[doc(hidden)]
 pub mod derived {
-    pub use serde::ser::SerializeMap;
+    pub use serde::ser::{SerializeMap, SerializeStruct};
 
     pub use super::document::{Accessor, Coded, Column, Reader, Writer};
 }
@@ -135,6 +138,7 @@ pub use document::{Document, Fields};
 pub use flag::{DisableWinsFlag, EnableWinsFlag};
 use kernel::Scope;
 pub use kernel::{Crdt, Delta, DotStore, Join, Patch};
+pub use lineage::JoinError;
 pub use list::{ItemId, List, ListFollower, ListOp, Replacement, Splice};
 pub use map::{LwwMap, MapOp, OrMap};
 #[cfg(feature = "serde")]

@@ -184,6 +184,9 @@ pub enum RecoverError {
     Config(String),
     /// The store could not be read.
     Unreadable,
+    /// The records of a CRDT were written with another type. Names the innermost field of a `Document` that has the difference, and
+    /// is empty if the difference is outside any `Document`.
+    ChangedType(&'static str),
 }
 
 impl fmt::Display for RecoverError {
@@ -207,6 +210,13 @@ impl fmt::Display for RecoverError {
             Self::AppliedBeyondLog { applied, last } => {
                 write!(f, "the application has applied up to {applied}, the log ends at {last}")
             }
+            Self::ChangedType("") => {
+                f.write_str("the state was stored with another type, and would be misread: restore that type")
+            }
+            Self::ChangedType(field) => write!(
+                f,
+                "the field `{field}` was stored with another type: restore that type, and add a field with a new name"
+            ),
             Self::Config(what) => write!(f, "invalid configuration: {what}"),
             Self::Unreadable => f.write_str(
                 "the store could not be read: it was written with other types, or the disk failed. Start the program \

@@ -46,9 +46,21 @@ table! {
     25 ANNOUNCEMENTS  "Atomic commit: `Announce`."
     26 REASONS        "Atomic commit: `Declined`."
     27 EPOCH_ENDS     "CRDTs: `State`."
+    28 FAMILY_SETS    "The node also announces capabilities of its family, from the tables below."
     29 SURVIVAL       "Sagas: `Survived`."
     30 BRIEFINGS      "Shards: `MapCall::Brief`."
     31 HOST           "A host of many groups. Its messages have another format than those of a plain node."
+}
+
+// All bits above are in use. But a node talks only to its own family, so a family can reuse the bits of the
+// others, together with `FAMILY_SETS`. The numbers of CRDTs are those of services.
+table! {
+    no_capabilities_of_crdts_collide: Capabilities, of_family;
+    8 SHAPES "Changes and states with the shape of their values."
+}
+
+const fn of_family(number: u32) -> Capabilities {
+    FAMILY_SETS.union(Capabilities::bit(number))
 }
 
 table! {

@@ -101,6 +101,11 @@ pub enum DecodeError {
     Checksum,
     /// The type has changed, and would lose or misread a part of the value. See [`Encoding`].
     Lossy,
+    /// A CRDT was saved with another type, and would be misread.
+    ChangedType {
+        /// The innermost field of a `Document` that has the difference. Empty if the difference is outside any `Document`.
+        field: &'static str,
+    },
 }
 
 impl fmt::Display for DecodeError {
@@ -114,6 +119,7 @@ impl fmt::Display for DecodeError {
             Self::Malformed => f.write_str("the bytes do not follow the format"),
             Self::NotCanonical => f.write_str("the bytes are not the canonical encoding of the value"),
             Self::Checksum => f.write_str("the checksum does not match: damaged or misplaced bytes"),
+            Self::ChangedType { field } => crate::durable::RecoverError::ChangedType(field).fmt(f),
             Self::Lossy => f.write_str(
                 "the type has changed since the value was written: restore its fields and variants",
             ),

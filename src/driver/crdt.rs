@@ -105,9 +105,8 @@ impl<S: Syncable> SyncedCrdt<S> {
 
     /// Calls `read` with the state. The node waits meanwhile, so `read` must be short, and must neither wait for a reply nor read again.
     ///
-    /// **Replace a copy outside the members whole**: `copy = node.read(Crdt::clone)`. For another process, [`save`](Crdt::save) that
-    /// clone, and read it with [`from_saved`](Crdt::from_saved). A copy that [merges](Crdt::merge) or joins [patches](Crdt::patch) misses
-    /// the prunings of the members, and then shows wrong counts and removed entries.
+    /// A copy outside the members can follow by [patches](Crdt::patch) or [merges](Crdt::merge). After a pruning these fail with
+    /// [`JoinError::Pruned`](crate::crdt::JoinError::Pruned). Then replace the copy whole: `copy = node.read(Crdt::clone)`.
     pub fn read<R>(&self, read: impl FnOnce(&Crdt<S>) -> R) -> R {
         self.0.hub.read(read)
     }
@@ -139,10 +138,14 @@ impl<S: Syncable> SyncedCrdt<S> {
     }
 
     /// Removes and returns a state from before changes [may have been lost](Update::Lost), the oldest first. Compare it with the present
-    /// state, and make only the missing changes again: there may be none. Up to four such states wait, and only in memory.
+    /// state, and make only the missing changes again: there may be none. Until it is taken, such a state stays in the store,
+    /// across restarts. If the node crashes just after this call, it may offer the state once more.
     #[must_use]
     pub fn take_lost(&self) -> Option<Crdt<S>> {
-        lock(&self.0.hub.lost).pop_front()
+        let (number, state) = lock(&self.0.hub.lost).pop_front()?;
+        // If this request fails, the state is offered again after the next start.
+        drop(self.submit(|id| Request::Dismiss { id, number }));
+        Some(state)
     }
 
     /// The members, as far as this node knows.

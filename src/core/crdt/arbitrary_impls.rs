@@ -137,7 +137,8 @@ impl<'a, S: DotStore<Op: Arbitrary<'a>>> Arbitrary<'a> for Cell<S> {
         Ok(if u.ratio(1, 4)? {
             Self::Identity { owner: u.arbitrary()?, epoch: u.arbitrary()? }
         } else if u.ratio(1, 8)? {
-            match u.int_in_range(0..=2)? {
+            match u.int_in_range(0..=3)? {
+                3 => Self::Lost { number: u.arbitrary()?, state: u.arbitrary()? },
                 0 => Self::Members(u.arbitrary()?),
                 1 => Self::Deferred(u.arbitrary()?, u.arbitrary()?),
                 _ => Self::Ends(u.arbitrary()?),

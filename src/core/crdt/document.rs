@@ -14,10 +14,12 @@ mod unread;
 use alloc::vec::Vec;
 use core::ops::Deref;
 
-use serde::ser::SerializeMap;
+use serde::ser::{SerializeMap, SerializeStruct};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 
+use super::kernel::Part;
 use super::packing::Form;
+use super::shape::{DOCUMENT, is_walk};
 use super::store::Derived;
 use super::{Change, Collector, DotStore, Join, Keys, Plain, Refusal};
 use crate::clock::{CausalContext, Dot};
@@ -40,6 +42,10 @@ pub trait Fields: Clone + Default + PartialEq + 'static {
 
     #[doc(hidden)]
     fn serialize_plain<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error>;
+
+    /// Serialises the stores of the fields that are not empty.
+    #[doc(hidden)]
+    fn serialize_stores<M: SerializeStruct>(&self, fields: &mut M) -> Result<(), M::Error>;
 }
 
 /// A record: a struct `T` whose fields are replicated types. Dereferences to `T`, to read it.
@@ -81,8 +87,8 @@ pub trait Fields: Clone + Default + PartialEq + 'static {
 /// **Append enum variants freely.** A replica also retains and forwards a value, a list item, a set element or a key that its type
 /// rejects. Readers see it as absent, and [`has_unknown_values`](super::Crdt::has_unknown_values) reports it.
 ///
-/// A renamed field is a new, empty one. **Never change the type of a field**, or reuse its name: stored states would not decode, or
-/// would be misread. The plain value in a register or a list is no record: to add fields to it, use `wire::SelfDescribing`.
+/// A renamed field is a new, empty one. A field keeps its type, and so do the values in it: a saved state, a store or a message
+/// of anti-entropy that another type would misread is an error. Only an integer of 16 bits or more may become wider. The plain value in a register or a list is no record: to add fields to it, use `wire::SelfDescribing`.
 ///
 /// A replica treats a wrapped value with a field that it lacks like an unknown variant. The wrapper also serves types that
 /// postcard cannot read, such as `serde_json::Value`.
@@ -143,6 +149,9 @@ impl<T: Fields> DotStore for Document<T> {
     fn join(&mut self, other: &Self, join: &Join<'_>) {
         T::COLUMNS.iter().for_each(|column| column.join(&mut self.known, other, join));
         self.unknown.join(&other.unknown, join);
+        if join.search == Some(Part::Foreign) {
+            self.unknown.clone_from(&other.unknown);
+        }
         self.form.0 = join.form;
     }
 
@@ -224,6 +233,11 @@ impl<T: Fields> Coded for Document<T> {
 /// fields `T` knows.
 impl<T: Fields> Serialize for Document<T> {
     fn serialize<Sink: Serializer>(&self, sink: Sink) -> Result<Sink::Ok, Sink::Error> {
+        if is_walk::<Sink>() {
+            let mut fields = sink.serialize_struct(DOCUMENT, T::COLUMNS.len())?;
+            self.known.serialize_stores(&mut fields)?;
+            return fields.end();
+        }
         let plain = coding::encode(self).map_err(ser::Error::custom)?;
         let packed = self.form.0.packs_for(&sink).then(|| runs::pack(&plain)).flatten();
         packed.unwrap_or(plain).serialize(sink)

@@ -10,12 +10,14 @@
 //! `DotStore::join` is the only call that visits every part of an application's type. So it also serves to
 //! search, copy and convert stores (see the fields of `Join`).
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::Deref;
 
 use super::dot_set::DotSet;
 use super::journal::Journal;
 use super::packing::Form;
+use super::shape::{Check, Shape};
 use super::store::Derived;
 use super::{Change, Collector, Refusal, Replica};
 use crate::clock::{CausalContext, Dot};
@@ -90,6 +92,10 @@ pub(super) struct History {
     /// How the history and its store are serialised.
     #[cfg_attr(feature = "check", permute(skip))]
     pub(super) form: Derived<Form>,
+    /// If set, binary formats have the shape of the store too. Only anti-entropy sets it, on its messages and
+    /// records.
+    #[cfg_attr(feature = "check", permute(skip))]
+    pub(super) check: Derived<Option<Box<Check>>>,
 }
 
 impl History {
@@ -99,7 +105,7 @@ impl History {
 
     #[inline]
     pub(super) const fn new(seen: CausalContext, overtaken: DotSet) -> Self {
-        Self { seen, overtaken, form: Derived(Form::Plain) }
+        Self { seen, overtaken, form: Derived(Form::Plain), check: Derived(None) }
     }
 
     pub(super) fn count_runs(&self) -> usize {
@@ -165,6 +171,8 @@ pub(super) enum Part {
     /// A value or a key that only another release can read.
     #[cfg(feature = "derive")]
     Unread,
+    /// Such a value or key, or a field of a record that only another release knows.
+    Foreign,
     Counter,
     /// A counter outside a `RecordMap`, whose count a concurrent increment would bring back after a removal.
     ReturningCounter,
@@ -219,21 +227,25 @@ impl<'a> Join<'a> {
 
 /// A replicated value of type `S`, such as `Crdt<AddWinsSet<u64>>`. Dereferences to `S`, to read it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub struct Crdt<S> {
     pub(super) store: S,
     pub(super) history: History,
-    #[cfg_attr(feature = "serde", serde(skip))]
     #[cfg_attr(feature = "check", permute(skip))]
     pub(super) journal: Derived<Journal>,
+    /// A hash of the prunings that the state has gone through (see `lineage.rs`).
+    #[cfg_attr(feature = "check", permute(skip))]
+    pub(super) lineage: Derived<u64>,
+    /// The shape that other programs have recorded for the fields and values that we cannot read. We pass it
+    /// on with them (see `shape.rs`).
+    #[cfg_attr(feature = "check", permute(skip))]
+    pub(super) foreign: Derived<Shape>,
 }
 
 /// Some events, and all that they change: what one replica sends to others.
 ///
 /// It may arrive late, twice, and in any order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 #[must_use = "other replicas need the delta"]
 pub struct Delta<S> {
@@ -244,7 +256,7 @@ pub struct Delta<S> {
 /// What a replica with certain events lacks of a state: computed from the whole state, but without what both have.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "serde", serde(bound(deserialize = "S: DotStore + serde::Deserialize<'de>")))]
+#[cfg_attr(feature = "serde", serde(bound(deserialize = "S: DotStore + serde::Serialize + serde::Deserialize<'de>")))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub struct Patch<S> {
     /// The events that the receiver must have.
@@ -263,7 +275,7 @@ impl<S> Deref for Crdt<S> {
 
 impl<S: DotStore> Crdt<S> {
     pub(super) fn of(store: S, history: History) -> Self {
-        Self { store, history, journal: Derived::default() }
+        Self { store, history, journal: Derived::default(), lineage: Derived(0), foreign: Derived::default() }
     }
 
     /// Applies an operation, and returns the delta for the other replicas. An operation without effect returns an
@@ -399,12 +411,7 @@ impl<S: DotStore> Crdt<S> {
         self.join_store(&delta.store, &delta.history, Scope::Delta)
     }
 
-    /// Joins the complete state of another replica. Returns false if it contained nothing new.
-    pub fn merge(&mut self, other: &Self) -> bool {
-        self.join_store(&other.store, &other.history, Scope::States)
-    }
-
-    fn join_store(&mut self, store: &S, theirs: &History, scope: Scope) -> bool {
+    pub(super) fn join_store(&mut self, store: &S, theirs: &History, scope: Scope) -> bool {
         if S::HAS_LISTS {
             self.journal.0.note(theirs.seen.difference(&self.history.seen), theirs);
         }
@@ -449,13 +456,14 @@ impl<S: DotStore> Crdt<S> {
     /// A patch also names each start of a replica that has edited, in about 12 bytes. After 80 such starts, the patch for one
     /// edit has 1 kB. So the driver sends deltas instead, unless a replica is far behind.
     ///
-    /// **A copy of a state that [anti-entropy](super::sync) or the driver maintains cannot follow it by patches**, or by merges. They
-    /// omit its prunings, after which the copy would show wrong counts and removed entries, without any error. Replace such a copy
-    /// whole: `copy = state.clone()`, or `copy = Crdt::from_saved(&bytes)?` with the bytes of `state.save()`.
+    /// A copy of a state that [anti-entropy](super::sync) or the driver maintains can follow it by patches until its next pruning.
+    /// [`join_patch`](Self::join_patch) then tells you to replace the copy.
     #[must_use]
     pub fn patch(&self, base: &CausalContext) -> Patch<S> {
         let touched = self.journal.0.touched_since(base, self.seen()).filter(|_| S::HAS_LISTS);
-        self.patch_within(base, touched.as_ref().unwrap_or(self.seen()))
+        let mut patch = self.patch_within(base, touched.as_ref().unwrap_or(self.seen()));
+        patch.rest.lineage.0 = self.lineage.0;
+        patch
     }
 
     /// Builds a patch for a replica that has `base`. It can remove only entries whose dots are in `touched`,
@@ -472,29 +480,10 @@ impl<S: DotStore> Crdt<S> {
         Patch { base: base.clone(), rest: Self::of(store, history) }
     }
 
-    /// Joins a patch. Returns false if it contained nothing new, or if this replica lacks events that the patch builds on.
-    /// [`Patch::follows`] distinguishes the two cases.
-    pub fn join_patch(&mut self, patch: &Patch<S>) -> bool {
-        patch.follows(self) && self.merge(&patch.rest)
-    }
-
     /// The events that this replica has. Two replicas with equal events have equal states.
     #[must_use]
     pub const fn seen(&self) -> &CausalContext {
         &self.history.seen
-    }
-}
-
-impl<S: DotStore> Patch<S> {
-    /// Whether `state` has all events that this patch builds on: the `base` that was passed to
-    /// [`Crdt::patch`].
-    ///
-    /// If not, [`join_patch`](Crdt::join_patch) ignores the patch. That happens if the patch was made for
-    /// another replica, or if `state` was restored from a backup after it had reported its events. Send
-    /// [`state.seen()`](Crdt::seen) again, and ask for a new patch.
-    #[must_use]
-    pub fn follows(&self, state: &Crdt<S>) -> bool {
-        state.seen().is_superset(&self.base)
     }
 }
 
@@ -524,9 +513,13 @@ impl<S: DotStore> Delta<S> {
     /// can see a value that another actor has overwritten or removed, or an item in the wrong place.
     #[must_use]
     pub fn follows(&self, state: &Crdt<S>) -> bool {
-        let mut both = History::of(state.seen().clone());
-        both.seen.union(self.events());
-        state.history.seen.is_superset(&self.history.overtaken.as_context())
-            && !both.finds(Part::EarlyPlace, &self.store)
+        if !state.history.seen.is_superset(&self.history.overtaken.as_context()) {
+            return false;
+        }
+        // Search the delta for a list position whose parent or item is in neither history.
+        let mut early = S::default();
+        let join = Join::new(Some(&self.history), &state.history, Scope::Delta);
+        early.join(&self.store, &Join { search: Some(Part::EarlyPlace), ..join });
+        early.is_empty()
     }
 }

@@ -226,7 +226,7 @@ impl<T> List<T> {
 
     /// Finds a place of the kind `part`, for a join that searches (see `Join::search`).
     fn find(&self, part: Part, join: &Join<'_>) -> Option<(Dot, &Place)> {
-        let is_missing = |dot| !join.theirs.seen.contains(dot);
+        let is_missing = |dot| [Some(join.theirs), join.mine].iter().flatten().all(|side| !side.seen.contains(dot));
         let is_early = |&(dot, place): &(Dot, &Place)| {
             is_missing(place.item(dot)) || place.parent(dot).is_some_and(|(parent, _)| is_missing(parent))
         };
@@ -411,7 +411,10 @@ impl<T: Clone + PartialEq> DotStore for List<T> {
             && self.places.is_empty()
         {
             self.items.clone_from(&other.items);
-            return self.places.clone_from(&other.places);
+            if join.form != Form::Values {
+                self.places.clone_from(&other.places);
+            }
+            return;
         }
         let items = self.items.join(&other.items, join);
         let places = self.places.join(&other.places, join);

@@ -20,6 +20,9 @@ pub(super) enum Form {
     #[default]
     Plain,
     Packed,
+    /// Packed, but lists have no places. Such a copy serves only to check that the values read back.
+    #[cfg_attr(not(feature = "serde"), allow(dead_code, reason = "only for `save`"))]
+    Values,
 }
 
 #[cfg(feature = "serde")]
@@ -27,7 +30,7 @@ impl Form {
     /// Whether to write the packed form to `sink`. Text formats such as JSON always get the plain form,
     /// because only that form detects 64-bit numbers that were rounded to doubles (see `clock/serial.rs`).
     pub(super) fn packs_for(self, sink: &impl serde::Serializer) -> bool {
-        self == Self::Packed && !sink.is_human_readable()
+        self != Self::Plain && !sink.is_human_readable()
     }
 }
 
@@ -80,7 +83,7 @@ impl<S: DotStore> Crdt<S> {
     /// [unpack](Self::unpack) it before reading from it.
     pub(super) fn in_form(&self, form: Form) -> Self {
         let Delta { store, history } = copy(&self.store, &self.history, form);
-        Self::of(store, history)
+        Self { lineage: self.lineage.clone(), ..Self::of(store, history) }
     }
 
     pub(super) fn unpack(&mut self) {

@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use super::kernel::History;
-use super::{Crdt, Delta, DotStore, Join, Patch, Scope};
+use super::{Crdt, Delta, DotStore, Join, JoinError, Patch, Scope};
 
 /// A type whose parts have keys: the keys of a map, the elements of a set, the items of a list, or the fields of a record.
 pub trait Keys: DotStore {
@@ -41,14 +41,20 @@ impl<S: Keys> Crdt<S> {
     }
 
     /// As [`merge`](Self::merge), and [returns the changed keys](Self::join_reporting).
-    pub fn merge_reporting(&mut self, other: &Self) -> Vec<S::Key> {
+    ///
+    /// # Errors
+    /// As for `merge`.
+    pub fn merge_reporting(&mut self, other: &Self) -> Result<Vec<S::Key>, JoinError> {
         let keys = self.changed(&self.store, &other.store, &other.history, Scope::States);
-        self.merge(other);
-        keys
+        self.merge(other).map(|_| keys)
     }
 
     /// As [`join_patch`](Self::join_patch), and [returns the changed keys](Self::join_reporting).
-    pub fn join_patch_reporting(&mut self, patch: &Patch<S>) -> Vec<S::Key> {
-        if patch.follows(self) { self.merge_reporting(&patch.rest) } else { Vec::new() }
+    ///
+    /// # Errors
+    /// As for `join_patch`.
+    pub fn join_patch_reporting(&mut self, patch: &Patch<S>) -> Result<Vec<S::Key>, JoinError> {
+        patch.check(self)?;
+        self.merge_reporting(&patch.rest)
     }
 }

@@ -7,6 +7,7 @@ use serde::de::DeserializeOwned;
 
 use super::kernel::{History, Part};
 use super::packing::Form;
+use super::shape::Shape;
 use super::store::Derived;
 use super::{Crdt, DotStore};
 use crate::clock::CausalContext;
@@ -16,13 +17,16 @@ use crate::wire::{self, DecodeError, EncodeError};
 /// state.
 const PLACE: &[u8] = b"crdt";
 
-/// The first byte of a packed state. An older release then reports an unknown version, instead of a
-/// misleading type mismatch.
+/// The first byte of a packed state, as releases before 0.2 wrote it.
 const PACKED_VERSION: u8 = 2;
 
-/// The first byte of the format that has the latest steps of the [journal](super::journal), followed by a
-/// packed state.
+/// The first byte of their format that has the latest steps of the [journal](super::journal) before a packed
+/// state.
 const JOURNAL_VERSION: u8 = 3;
+
+/// The first byte of today's format: the steps, the [shape](super::shape), and the state in either form. An
+/// older release reports an unknown version.
+const SHAPE_VERSION: u8 = 4;
 
 /// The saved journal may take at most one byte for this many bytes of state. A small state therefore saves no
 /// journal, which is fine because its patches are short anyway.
@@ -32,31 +36,32 @@ const STATE_BYTES_PER_STEP_BYTE: usize = 32;
 type SavedSteps = Vec<(CausalContext, History)>;
 
 impl<S: DotStore + Serialize + DeserializeOwned> Crdt<S> {
-    /// The state as bytes, with a version and a checksum. They contain no [`Replica`](super::Replica), so any node can load them.
+    /// The state as bytes, with a version, a checksum and a check of the type. They contain no [`Replica`](super::Replica), so any node can load them.
     ///
     /// Lists are [packed](super::Delta::packed). A longer state with lists also notes its latest changes, so that
     /// [patches](Self::patch) are short after a load. Equal states can therefore have different bytes. For an earlier release, use
     /// [`save_unpacked`](Self::save_unpacked).
     ///
-    /// Do not merge a saved state with one that [anti-entropy](super::sync) has pruned since: removed entries would return, and
-    /// counts would double. Back up its store instead.
-    ///
     /// # Errors
     /// [`EncodeError::Unreadable`], if a key or a value would not read back as written.
     pub fn save(&self) -> Result<Vec<u8>, EncodeError> {
-        if !self.history.is_worth_packing::<S>() || !self.has(Part::Place) {
-            return self.save_unpacked();
-        }
-        let Self { store, history, .. } = self.in_form(Form::Packed);
-        // Only `store` contains application values, so only `store` needs the read-back check. Reading back
-        // the whole state would also build the index of every list, which is slow.
-        let bytes = postcard::to_extend(&history, checked(&store)?).map_err(|_| EncodeError::Unsupported)?;
-        let steps = self.latest_steps(bytes.len() / STATE_BYTES_PER_STEP_BYTE);
-        if steps.is_empty() {
-            return Ok([&[PACKED_VERSION], with_checksum(bytes).as_slice()].concat());
-        }
-        let bytes = [checked(&steps)?, bytes].concat();
-        Ok([&[JOURNAL_VERSION], with_checksum(bytes).as_slice()].concat())
+        let is_packed = self.history.is_worth_packing::<S>() && self.has(Part::Place);
+        let state = if is_packed { self.encode_packed()? } else { checked(self)? };
+        let steps = self.latest_steps(if is_packed { state.len() / STATE_BYTES_PER_STEP_BYTE } else { 0 });
+        let foreign = self.history.needed(&self.store, &self.foreign.0);
+        let shape = foreign.extended_by(&self.store).map_err(|_| EncodeError::Unreadable)?;
+        let mut header = Vec::new();
+        wire::encode(&(steps, shape), usize::MAX, &mut header)?;
+        Ok([&[SHAPE_VERSION], with_checksum([header, state].concat()).as_slice()].concat())
+    }
+
+    fn encode_packed(&self) -> Result<Vec<u8>, EncodeError> {
+        // Only the application's keys and values need the read-back check. Most of a list's bytes are dots and
+        // places, so check a copy without them.
+        checked(&self.in_form(Form::Values).store)?;
+        let mut bytes = Vec::new();
+        wire::encode(&self.in_form(Form::Packed), usize::MAX, &mut bytes).map_err(|_| EncodeError::Unreadable)?;
+        Ok(bytes)
     }
 
     /// The newest steps of the journal that fit into `room` bytes when they are encoded.
@@ -73,7 +78,8 @@ impl<S: DotStore + Serialize + DeserializeOwned> Crdt<S> {
         steps
     }
 
-    /// As [`save`](Self::save), in version 1, which every release reads. A text takes about five times the space.
+    /// As [`save`](Self::save), in version 1, which every release reads. It has no check of the type, and a text takes about five
+    /// times the space.
     ///
     /// # Errors
     /// As for [`save`](Self::save).
@@ -101,15 +107,22 @@ impl<S: DotStore + Serialize + DeserializeOwned> Crdt<S> {
     ///
     /// # Errors
     /// [`DecodeError`], if the bytes are damaged or do not fit the type. Their checksum is checked first, so
-    /// [`Malformed`](DecodeError::Malformed) means that they were saved with another type, also of a single field.
+    /// [`Malformed`](DecodeError::Malformed) means that they were saved with another type. If that type decodes them, but to other
+    /// values, the error is [`ChangedType`](DecodeError::ChangedType).
     pub fn from_saved(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let (steps, bytes) = match bytes {
-            [JOURNAL_VERSION, rest @ ..] => take_steps(wire::without_checksum(rest, PLACE)?)?,
-            [PACKED_VERSION, rest @ ..] | rest => (SavedSteps::new(), wire::without_checksum(rest, PLACE)?),
+        let ((steps, shape), bytes): ((SavedSteps, Shape), _) = match bytes {
+            [SHAPE_VERSION, rest @ ..] => take_header(wire::without_checksum(rest, PLACE)?)?,
+            [JOURNAL_VERSION, rest @ ..] => {
+                let (steps, state) = take_header(wire::without_checksum(rest, PLACE)?)?;
+                ((steps, Shape::default()), state)
+            }
+            [PACKED_VERSION, rest @ ..] | rest => (Default::default(), wire::without_checksum(rest, PLACE)?),
         };
         // Deserialising a state verifies that its entries are sorted and valid, so we can skip the usual
         // check of encoding it again and comparing the bytes.
         let mut state: Self = wire::Encoding::decode(bytes)?;
+        let check = shape.check(&state.store).map_err(|_| DecodeError::Malformed)?;
+        state.foreign.0 = check.into_foreign().map_err(|field| DecodeError::ChangedType { field })?;
         state.unpack();
         for (events, history) in steps.into_iter().rev() {
             state.journal.0.note(events, &history);
@@ -118,9 +131,8 @@ impl<S: DotStore + Serialize + DeserializeOwned> Crdt<S> {
     }
 }
 
-/// Decodes the journal steps at the start of `bytes`. Returns them with the remaining bytes, which hold the
-/// state.
-fn take_steps(bytes: &[u8]) -> Result<(SavedSteps, &[u8]), DecodeError> {
+/// Decodes what precedes the state in `bytes`, and returns it with the remaining bytes.
+fn take_header<H: DeserializeOwned>(bytes: &[u8]) -> Result<(H, &[u8]), DecodeError> {
     let body = bytes.strip_prefix(&[wire::VERSION]).ok_or(DecodeError::Malformed)?;
     postcard::take_from_bytes(body).map_err(|_| DecodeError::Malformed)
 }

@@ -4,19 +4,23 @@
 mod forms;
 mod runs;
 
+use alloc::borrow::Cow;
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use serde::de::{Deserialize, Deserializer, Error};
-use serde::ser::{Serialize, SerializeSeq, Serializer};
+use serde::ser::{self, Serialize, SerializeSeq, SerializeStruct, Serializer};
 use smallvec::SmallVec;
 
 use super::bits::Bits;
 use super::kernel::{History, Part};
-use super::store::{DotMap, Entries};
+use super::shape::{Check, Shape, is_walk};
+use super::store::{Derived, DotMap, Entries};
 use super::table::{dots_at, locate};
 use super::{Crdt, Delta, DotStore};
 use crate::clock::{Dot, DotRange};
 use crate::serial::deserialize_checked;
+use forms::Shaped;
 
 type Checked = Result<(), &'static str>;
 
@@ -85,18 +89,86 @@ impl<S: DotStore> Crdt<S> {
 }
 
 deserialize_checked! { Entries<V> { entries } |entries| entries.check() }
-deserialize_checked! { Delta<S: DotStore> { store, history } |delta| delta.history.check_store(&delta.store) }
 
-impl<'de, S: Deserialize<'de> + DotStore> Deserialize<'de> for Crdt<S> {
+impl<V: Serialize> Serialize for Entries<V> {
+    fn serialize<Sink: Serializer>(&self, sink: Sink) -> Result<Sink::Ok, Sink::Error> {
+        if is_walk::<Sink>() {
+            return sink.collect_seq(self.entries.iter().map(|(_, value)| value));
+        }
+        let mut fields = sink.serialize_struct("Entries", 1)?;
+        fields.serialize_field("entries", &self.entries)?;
+        fields.end()
+    }
+}
+
+impl<S: Serialize> Serialize for Delta<S> {
+    fn serialize<Sink: Serializer>(&self, sink: Sink) -> Result<Sink::Ok, Sink::Error> {
+        self.history.write_with("Delta", &self.store, sink)
+    }
+}
+
+impl<S: Serialize> Serialize for Crdt<S> {
+    fn serialize<Sink: Serializer>(&self, sink: Sink) -> Result<Sink::Ok, Sink::Error> {
+        self.history_with_lineage().write_with("Crdt", &self.store, sink)
+    }
+}
+
+impl History {
+    fn write_with<Sink: Serializer>(
+        &self,
+        name: &'static str,
+        store: &impl Serialize,
+        sink: Sink,
+    ) -> Result<Sink::Ok, Sink::Error> {
+        // Text formats have the names of fields and variants, so they need no shape.
+        let shape = match self.check.0.as_deref().filter(|_| !sink.is_human_readable()) {
+            None => None,
+            Some(Check::Pending(foreign)) => Some(Cow::Owned(foreign.extended_by(store).map_err(ser::Error::custom)?)),
+            Some(Check::Read { written, .. }) => Some(Cow::Borrowed(written)),
+        };
+        let mut fields = sink.serialize_struct(name, 2)?;
+        fields.serialize_field("store", store)?;
+        fields.serialize_field("history", &Shaped { history: self, shape })?;
+        fields.end()
+    }
+}
+
+impl Shaped<History, Shape> {
+    /// The history, with the result of the check if there was a shape. A misread store is no error here,
+    /// because a format may discard the reason of an error, and with it the name of the field.
+    fn checked<E: Error>(self, store: &impl Serialize) -> Result<History, E> {
+        let check = self.shape.map(|shape| shape.check(store)).transpose().map_err(E::custom)?;
+        Ok(History { check: Derived(check.map(Box::new)), ..self.history })
+    }
+}
+
+impl<'de, S: Deserialize<'de> + Serialize + DotStore> Deserialize<'de> for Delta<S> {
+    fn deserialize<Source: Deserializer<'de>>(source: Source) -> Result<Self, Source::Error> {
+        #[derive(serde::Deserialize)]
+        #[serde(rename = "Delta")]
+        struct Unchecked<S> {
+            store: S,
+            history: Shaped<History, Shape>,
+        }
+        let Unchecked { store, history } = Unchecked::deserialize(source)?;
+        let history = history.checked(&store)?;
+        history.check_store(&store).map_err(Source::Error::custom)?;
+        Ok(Self { store, history })
+    }
+}
+
+impl<'de, S: Deserialize<'de> + Serialize + DotStore> Deserialize<'de> for Crdt<S> {
     fn deserialize<Source: Deserializer<'de>>(source: Source) -> Result<Self, Source::Error> {
         #[derive(serde::Deserialize)]
         #[serde(rename = "Crdt")]
         struct Unchecked<S> {
             store: S,
-            history: History,
+            history: Shaped<History, Shape>,
         }
         let Unchecked { store, history } = Unchecked::deserialize(source)?;
+        let history = history.checked(&store)?;
         let mut state = Self::of(store, history);
+        state.take_lineage();
         state.check().map_err(Source::Error::custom)?;
         // Setting the form visits every key without changing any entry. That makes each map recompute which
         // of its values to hide from readers, which is not serialised (see `Tenant`).

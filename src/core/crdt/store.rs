@@ -106,7 +106,6 @@ impl<T> Hash for Derived<T> {
 /// Entries, each with the dot of its event: a *dot function*. Concurrent changes leave several entries; usually there is one,
 /// and it is stored without allocation.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub(super) struct Entries<V> {
     /// Sorted by dot.
     pub(super) entries: SmallVec<[(Dot, V); 1]>,
@@ -228,6 +227,28 @@ impl<V> Entries<V> {
         self.entries.binary_search_by_key(&dot, |(dot, _)| *dot)
     }
 
+    /// Joins the usual delta of a counter, in which an actor replaces its only entry, without visiting the
+    /// entries of the other actors. Returns false, and changes nothing, for any other delta.
+    fn join_successor(&mut self, other: &Self, join: &Join<'_>) -> bool
+    where
+        V: Clone,
+    {
+        let [new] = &*other.entries else { return false };
+        let actor = new.0.actor;
+        let is_own = |events: &CausalContext| events.runs().iter().all(|run| run.actor == actor);
+        if !is_own(&join.theirs.seen) || !is_own(&join.theirs.overtaken.as_context()) || join.is_known_here(new.0) {
+            return false;
+        }
+        let start = self.entries.partition_point(|(dot, _)| dot.actor < actor);
+        let Some([old, rest @ ..]) = self.entries.get_mut(start..) else { return false };
+        let is_only = old.0.actor == actor && rest.first().is_none_or(|(next, _)| next.actor != actor);
+        let is_replaced = is_only && old.0 != new.0 && join.is_known_there(old.0);
+        if is_replaced {
+            old.clone_from(new);
+        }
+        is_replaced
+    }
+
     /// An entry remains if both sides have it, or one side has it and the other has not seen its event.
     #[inline]
     pub(super) fn join(&mut self, other: &Self, join: &Join<'_>)
@@ -237,6 +258,9 @@ impl<V> Entries<V> {
         if let ([(mine, _)], [(theirs, _)]) = (&*self.entries, &*other.entries)
             && mine == theirs
         {
+            return;
+        }
+        if self.entries.len() > 1 && self.join_successor(other, join) {
             return;
         }
         if !self.entries.is_empty() {

@@ -46,6 +46,10 @@
 //! of garbage collection still needs a digest from every member, at that rate. An absent member is asked until it is retired.
 //! Choose a [`Config::sync_interval`] in which a change reaches all disks: each further interval costs such a round of questions.
 //!
+//! If a rotation would take more than three intervals, a replica also asks the member that it last heard from, in each interval. So a change
+//! takes one interval to a server at which the replicas meet, and one from there. If nobody replies in the first interval after its start, a
+//! replica asks every member once. After that, it finds a server quickly only if that has the lowest id.
+//!
 //! # Large states
 //! With the [codec](Context::codec) of a driver, a message above 1 MiB travels in chunks. A transfer resumes after a lost connection, and
 //! begins again after a restart. Both sides hold the whole message in memory. On disk, the state is one record.
@@ -79,7 +83,7 @@
 //! A node prunes only in a run in which every member has confirmed one of its changes. So a job that changes just before it stops never prunes.
 //!
 //! Apart from what the table lists, the size of a state depends on its data and on the number of nodes, and not on how often they have started.
-//! Because of pruning, use the states in notices only to read: never [merge](Crdt::merge) them with others.
+//! A state from before a pruning cannot be [merged](Crdt::merge) with one from after it.
 //!
 //! # Members
 //! One absent member stops garbage collection, and nothing else. An operator [retires](Request::Retire) a replica that will not
@@ -87,8 +91,8 @@
 //!
 //! If a retired replica returns after all, it exchanges changes with the members, however much they have collected. Each of its
 //! unsent changes takes effect exactly once, and removed entries do not reappear. Towards collected data, these changes count as
-//! new ones: an addition survives a removal whose tombstone is gone. The removal of a counter cancels all or nothing of a node's sum.
-//! **Admit it again if it stays.** The members push no changes to a retired replica, so it receives them only when it starts or writes.
+//! new ones: an addition survives a removal whose tombstone is gone.
+//! A replica that knows that it is retired asks for changes in each interval. It learns that at its start, or with a member's next change.
 //!
 //! Its items in a [list](super::List) return to their place, even if the position beside them is collected: the replica moves them
 //! when it receives that collection. Until these moves arrive, the members may show the items at the end of the list. The moves win over
@@ -114,12 +118,14 @@
 //!   dropped on all nodes. So after a restore, admit such replicas again: the node rejects those that it does not know.
 //!
 //! **A replica that drops such a change reports it**: [`Notice::Outdated`] has the state before. A change that was sent, and later
-//! overwritten or summed, causes no notice, because a pruning records where the forgotten epochs ended. That record has three limits:
-//! - It has the epochs of a node's latest pruning, and earlier ones up to the default of [`Config::prune_after_epochs`] in all. A replica
-//!   that drops an entry of a still older epoch reports it, although the change may have been sent.
-//! - A peer that lacks this [capability](Machine::CAPABILITIES) neither writes the record nor passes it on. Each dropped entry is then reported,
-//!   except one of another node that is just one pruning ahead.
-//! - It is written just after the pruning. A crash between the two loses it, with the same effect.
+//! overwritten or summed, causes no notice, because a pruning records where the forgotten epochs ended. Without that record, a
+//! replica reports each entry that it drops, although the change may have been sent. That happens in two cases:
+//! - The epoch is old. The record has those of a node's latest pruning, and earlier ones up to the default of
+//!   [`Config::prune_after_epochs`] in all.
+//! - A crash came between the pruning and the record, which is written just after it.
+//!
+//! The reported state stays in the store until the application [dismisses](Request::Dismiss) it. While 32 such states wait, a replica
+//! adopts no pruning that would add another, and so falls behind.
 //!
 //! Sources: Almeida et al., "Delta state replicated data types" (2018), for delta intervals. Demers et al., "Epidemic algorithms for
 //! replicated database maintenance" (1987), for anti-entropy. Baquero et al., "Pure operation-based replicated data types" (2017),
@@ -139,8 +145,9 @@
 // | `stability.rs`, `prune.rs` | garbage collection: when it is safe, and how epochs are pruned |
 // | `summing.rs` | when counters cause an early pruning |
 // | `ends.rs` | what a pruning has forgotten, for the report of lost changes |
+// | `lost.rs` | the states with such changes, until the application has them |
 // | `collector.rs` | what a replica of 0.1.4 asks about lists |
-// | `packing.rs` | lists as runs, for the disk and for peers |
+// | `packing.rs` | lists as runs, and the check of the type, for the disk and for peers |
 // | `recovery.rs`, `log_size.rs` | durable records, log compaction and crash recovery |
 
 mod api;
@@ -152,6 +159,7 @@ mod ends;
 mod exchange;
 mod flight;
 mod log_size;
+mod lost;
 mod members;
 mod packing;
 mod prune;
@@ -167,6 +175,7 @@ mod window;
 use alloc::collections::{BTreeMap, BTreeSet};
 
 use super::replica::OwnReplica;
+use super::store::Derived;
 use super::{Crdt, Delta, DotStore, Refusal};
 use crate::clock::{Actor, CausalContext, Epoch};
 use crate::durable::Identity;
@@ -174,7 +183,7 @@ use crate::id::{NodeId, RequestId};
 use crate::machine::{Capabilities, Context, Input, InputOf, Machine, Origin};
 use crate::shared::Shared;
 use crate::time::Delay;
-use crate::versions::{CHUNKS, EPOCH_ENDS, HOLDERS, RUNS, SEALS, SHORT_DIGESTS};
+use crate::versions::{CHUNKS, EPOCH_ENDS, HOLDERS, RUNS, SEALS, SHAPES, SHORT_DIGESTS};
 
 pub use api::{Changes, Message, Notice, Purpose, Request, Timer};
 pub use config::{Config, Incarnation};
@@ -202,6 +211,10 @@ pub struct AntiEntropy<S> {
     data: Snapshot<S>,
     /// The last event of each epoch that was pruned from `data`. Used to report lost changes (see `ends.rs`).
     ends: EpochEnds,
+    lost: lost::LostStates<S>,
+    /// Whether recovery has found data without the check of its type. Used once, at the start.
+    #[cfg_attr(feature = "check", permute(skip))]
+    has_unchecked_records: Derived<bool>,
     /// The nodes that were admitted or retired.
     decisions: BTreeMap<NodeId, Membership>,
     /// The round of garbage collection that is in progress, if any (see `stability.rs`).
@@ -408,7 +421,11 @@ where
     type Notice = Notice<S>;
 
     const CAPABILITIES: Capabilities =
-        CHUNKS.union(HOLDERS).union(SEALS).union(RUNS).union(SHORT_DIGESTS).union(EPOCH_ENDS);
+        CHUNKS.union(HOLDERS).union(SEALS).union(RUNS).union(SHORT_DIGESTS).union(EPOCH_ENDS).union(SHAPES);
+
+    fn for_peer(message: Message<S>, peer: Capabilities) -> Option<Message<S>> {
+        if peer.contains(SHAPES) { Some(message) } else { message.for_older(peer) }
+    }
 
     /// Identifies this process by its epoch instead of a store id. A process that runs on a copy of our
     /// directory would have the same store id, and peers could not distinguish the two (see `copies.rs`).
@@ -431,6 +448,7 @@ where
         match input {
             Input::Start => {
                 self.estimate_log(cx);
+                self.add_missing_check(cx);
                 if let Some(delay) = self.config.max_message_delay {
                     cx.set_timer(Timer::Recheck, Delay::exactly(delay));
                 }
@@ -440,12 +458,16 @@ where
                 if !self.decisions.is_empty() {
                     cx.notify(Notice::Members { members: self.members().collect() });
                 }
+                for (number, state) in self.lost() {
+                    cx.notify(Notice::Outdated { state: state.clone(), number });
+                }
                 self.greet_retired(cx);
             }
             Input::Request(Request::Change { id, wall_ms, op }) => self.change(id, wall_ms, [op], cx),
             Input::Request(Request::ChangeAll { id, wall_ms, ops }) => self.change(id, wall_ms, ops, cx),
             Input::Request(Request::Retire { id, node }) => self.decide(id, node, false, cx),
             Input::Request(Request::Admit { id, node }) => self.decide(id, node, true, cx),
+            Input::Request(Request::Dismiss { id, number }) => self.dismiss(id, number, cx),
             Input::Message { from, message: Message::Written { upto } } if from == self.me => {
                 self.on_written(upto, cx);
             }

@@ -15,10 +15,6 @@ use crate::driver::event_loop::stepper::Application;
 use crate::driver::runtime::{Callers, lock, print_problem};
 use crate::id::{NodeId, RequestId};
 
-/// How many states from `Notice::Outdated` we keep for `take_lost`. Further ones are dropped until the
-/// application takes some.
-const MAX_LOST: usize = 4;
-
 /// What the event loop shares with the handles.
 pub(super) struct Hub<S> {
     /// The state that readers see, which contains only durable changes. To avoid deadlock, lock it before
@@ -26,7 +22,8 @@ pub(super) struct Hub<S> {
     copy: RwLock<Crdt<S>>,
     /// `None` once the node has stopped.
     subscribers: Mutex<Option<Vec<Subscriber<S>>>>,
-    pub(super) lost: Mutex<VecDeque<Crdt<S>>>,
+    /// The states for `take_lost`, with their numbers. The machine limits how many there are.
+    pub(super) lost: Mutex<VecDeque<(u64, Crdt<S>)>>,
     pub(super) members: Mutex<BTreeSet<NodeId>>,
     pub(super) callers: Requests,
 }
@@ -36,7 +33,7 @@ impl<S: Syncable> Hub<S> {
         Self {
             copy: RwLock::new(machine.state().clone()),
             subscribers: Mutex::new(Some(Vec::new())),
-            lost: Mutex::default(),
+            lost: Mutex::new(machine.lost().map(|(number, state)| (number, state.clone())).collect()),
             members: Mutex::new(machine.members().collect()),
             callers: Requests(Mutex::new(Callers::new(max_callers))),
         }
@@ -83,12 +80,8 @@ impl<S: Syncable> Hub<S> {
         deliveries.into_iter().for_each(|deliver| deliver());
     }
 
-    fn report_loss(&self, state: Crdt<S>) {
-        let mut lost = lock(&self.lost);
-        if lost.len() < MAX_LOST {
-            lost.push_back(state);
-        }
-        drop(lost);
+    fn report_loss(&self, lost: (u64, Crdt<S>)) {
+        lock(&self.lost).push_back(lost);
         let feeds: Vec<Arc<dyn Feed>> =
             lock(&self.subscribers).iter().flatten().map(|subscriber| Arc::clone(&subscriber.feed)).collect();
         feeds.into_iter().for_each(|feed| feed.report_loss());
@@ -130,16 +123,23 @@ pub(super) struct Router<S: Syncable> {
     /// The state from `Notice::Outdated`, with changes that a pruning is about to drop. We report it after
     /// the next `Joined`, so that an application that compares it with the current state sees what is
     /// missing.
-    outdated: Option<Crdt<S>>,
+    outdated: Option<(u64, Crdt<S>)>,
+    /// The greatest number of such a state that the hub has had. Those from before the start are in the hub
+    /// from the beginning, and may have been taken by the time that their notices arrive.
+    last_lost: u64,
     /// The peers whose rejected messages we have already warned about, so that we warn only once for each.
     rejected: BTreeSet<NodeId>,
     /// Likewise for the peers that we have reported as running in two processes.
     duplicates: BTreeSet<NodeId>,
+    /// Likewise for the peers whose program has other types.
+    mistyped: BTreeSet<NodeId>,
 }
 
 impl<S: Syncable> Router<S> {
-    pub(super) const fn new(hub: Arc<Hub<S>>) -> Self {
-        Self { hub, outdated: None, rejected: BTreeSet::new(), duplicates: BTreeSet::new() }
+    pub(super) fn new(hub: Arc<Hub<S>>) -> Self {
+        let last_lost = lock(&hub.lost).back().map_or(0, |(number, _)| *number);
+        let (rejected, duplicates, mistyped) = Default::default();
+        Self { hub, outdated: None, last_lost, rejected, duplicates, mistyped }
     }
 
     fn report_loss(&mut self) {
@@ -163,9 +163,20 @@ impl<S: Syncable> Application<AntiEntropy<S>> for Router<S> {
             Notice::Refused { id, reason: Refusal::Full } => self.hub.callers.answer(id, Err(Error::Busy)),
             Notice::Refused { id, reason } => self.hub.callers.answer(id, Err(Error::Refused(reason))),
             Notice::Members { members } => *lock(&self.hub.members) = members,
-            Notice::Outdated { state } => {
+            Notice::Outdated { state, number } => {
                 warn("changes from before a pruning may be lost: see `SyncedCrdt::take_lost`");
-                self.outdated = Some(state);
+                if number > self.last_lost {
+                    self.last_lost = number;
+                    self.outdated = Some((number, state));
+                }
+            }
+            Notice::ChangedType { from, field } => {
+                if self.mistyped.insert(from) {
+                    let part = if field.is_empty() { "the state".into() } else { format!("the field `{field}`") };
+                    warn(&format!(
+                        "changes of {from} are rejected, because its program has another type for {part}: restore the type, and add a field with a new name"
+                    ));
+                }
             }
             Notice::Rejected { from } => {
                 if self.rejected.insert(from) {

@@ -59,6 +59,7 @@ pub(super) enum Tag {
     note = "use a type of `quorate::crdt`, such as `LwwRegister<V>`, or `Document<T>` for a struct",
     note = "its keys and values must implement `Serialize` and `Deserialize`"
 )]
+#[doc(hidden)]
 pub trait Coded: Sized {
     fn write(&self, writer: &mut Writer) -> Coding;
     fn read(reader: &mut Reader<'_>) -> Coding<Self>;
@@ -108,6 +109,7 @@ pub(super) fn parse_if_known<V: DeserializeOwned>(bytes: &[u8]) -> Coding<Option
 }
 
 #[derive(Debug, Default)]
+#[doc(hidden)]
 pub struct Writer {
     bytes: Vec<u8>,
     previous: Dot,
@@ -155,6 +157,7 @@ impl Writer {
 }
 
 #[derive(Debug)]
+#[doc(hidden)]
 pub struct Reader<'a> {
     bytes: &'a [u8],
     previous: Dot,

@@ -59,7 +59,7 @@ impl Unread {
         if self.is_empty() && other.is_empty() {
             return;
         }
-        if join.search == Some(Part::Unread) {
+        if matches!(join.search, Some(Part::Unread | Part::Foreign)) {
             return self.clone_from(other);
         }
         let mut store = self.0.take().unwrap_or_default();

@@ -30,7 +30,7 @@ use crate::crdt::bits::Bits;
 ///         view.splice(splice.range, splice.values);
 ///     }
 /// }
-/// assert_eq!(view, ['b', 'a']);
+/// assert_eq!(view, ['c', 'a', 'b']);
 /// # Ok::<(), quorate::crdt::Refusal>(())
 /// ```
 #[derive(Clone, Debug, Default)]

@@ -3,7 +3,10 @@
 //! Both forms are a struct of two fields. In the packed form, the first field is a *marker*: a value that
 //! would be invalid in the plain form, and that encodes the format version. So an older release rejects a
 //! packed value, and this release can tell from the first field how to decode the second.
+//!
+//! Another marker introduces a history that comes with the shape of its store (see `crdt/shape.rs`).
 
+use alloc::borrow::Cow;
 use alloc::vec::Vec;
 use core::fmt;
 use core::marker::PhantomData;
@@ -21,6 +24,7 @@ use crate::crdt::dot_set::DotSet;
 use crate::crdt::kernel::History;
 use crate::crdt::list::{Place, Places};
 use crate::crdt::packing::Form;
+use crate::crdt::shape::{Shape, is_walk};
 use crate::crdt::store::Derived;
 use crate::crdt::table::Table;
 use crate::id::NodeId;
@@ -29,6 +33,7 @@ use crate::id::NodeId;
 /// The epoch is the format version.
 const MARKER: Actor = Actor { node: NodeId(0), epoch: Epoch(2) };
 const NO_EVENTS: DotRange = DotRange { actor: MARKER, first: 0, last: 0 };
+const HAS_SHAPE: DotRange = DotRange { actor: Actor { epoch: Epoch(3), ..MARKER }, ..NO_EVENTS };
 
 /// A list with at most this many continuations (consecutive insertions, see `list/place.rs`) gains little
 /// from packing, so we write it in the plain form.
@@ -56,8 +61,12 @@ struct Column<V> {
 
 impl<T: Serialize> Serialize for List<T> {
     fn serialize<Sink: Serializer>(&self, sink: Sink) -> Result<Sink::Ok, Sink::Error> {
+        if is_walk::<Sink>() {
+            return sink.collect_seq(self.items.values());
+        }
         let Places { heads, continuations } = &self.places;
-        if !self.form.0.packs_for(&sink) || continuations.keys().nth(FEW_CONTINUATIONS).is_none() {
+        let has_runs = self.form.0 == Form::Values || continuations.keys().nth(FEW_CONTINUATIONS).is_some();
+        if !self.form.0.packs_for(&sink) || !has_runs {
             return LIST.write(
                 sink,
                 Form::Plain,
@@ -74,16 +83,19 @@ impl<T: Serialize> Serialize for List<T> {
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for List<T> {
     fn deserialize<Source: Deserializer<'de>>(source: Source) -> Result<Self, Source::Error> {
-        let is_marker = |items: &ByActor<T>| matches!(&items[..], [(MARKER, entries)] if entries.is_empty());
-        Self::checked(LIST.read(source, is_marker)?).map_err(Error::custom)
+        let marker = |items: &ByActor<T>| {
+            matches!(&items[..], [(MARKER, entries)] if entries.is_empty()).then_some(Marker::Packed)
+        };
+        Self::checked(LIST.read(source, marker)?).map_err(Error::custom)
     }
 }
 
 impl<T> List<T> {
-    fn checked(read: Read<ByActor<T>, ByActor<Place>, PackedList<T, Place>>) -> Result<Self, &'static str> {
+    fn checked(read: Read<ByActor<T>, ByActor<Place>, PackedList<T, Place>, NoShape>) -> Result<Self, &'static str> {
         let PackedList { items, heads, continuations } = match read {
             Read::Plain(items, places) => return Ok(Self::indexed(entries(items)?, entries(places)?)),
             Read::Packed(packed) => packed,
+            Read::Shaped(none) => match none {},
         };
         let heads = heads.dots.into_table(|_| heads.values)?;
         let continuations = continuations.into_table(|count| alloc::vec![(); count])?;
@@ -91,7 +103,7 @@ impl<T> List<T> {
         // Don't build the index here. A delta does not need one, and a state builds it afterwards in
         // `set_form`.
         let mut list = Self::unindexed(items.dots.into_table(|_| items.values)?, places);
-        list.form.0 = Form::Packed;
+        list.form.0 = if list.places.is_empty() { Form::Values } else { Form::Packed };
         Ok(list)
     }
 }
@@ -135,20 +147,30 @@ struct Ranges {
     runs: SmallVec<[DotRange; 1]>,
 }
 
-/// The first field of a serialised `History`: the seen events, or `None` if it was the marker of the packed
-/// form.
-struct Seen(Option<CausalContext>);
+/// The first field of a serialised `History`: the seen events, or a marker.
+struct Seen(Result<CausalContext, Marker>);
+
+#[derive(Clone, Copy)]
+enum Marker {
+    Packed,
+    Shaped,
+}
+
+/// Fails to decode, where no shape may occur.
+#[derive(Deserialize)]
+enum NoShape {}
 
 impl<'de> Deserialize<'de> for Seen {
     fn deserialize<Source: Deserializer<'de>>(source: Source) -> Result<Self, Source::Error> {
         if source.is_human_readable() {
-            return CausalContext::deserialize(source).map(Some).map(Self);
+            return CausalContext::deserialize(source).map(Ok).map(Self);
         }
         let Ranges { runs } = Ranges::deserialize(source)?;
-        if runs[..] == [NO_EVENTS] {
-            return Ok(Self(None));
+        match runs[..] {
+            [NO_EVENTS] => Ok(Self(Err(Marker::Packed))),
+            [HAS_SHAPE] => Ok(Self(Err(Marker::Shaped))),
+            _ => CausalContext::checked(runs).map(Ok).map(Self).map_err(Error::custom),
         }
-        CausalContext::checked(runs).map(Some).map(Self).map_err(Error::custom)
     }
 }
 
@@ -164,16 +186,46 @@ impl Serialize for History {
 
 impl<'de> Deserialize<'de> for History {
     fn deserialize<Source: Deserializer<'de>>(source: Source) -> Result<Self, Source::Error> {
-        let read: Read<Seen, DotSet, (Runs, Runs)> = HISTORY.read(source, |Seen(seen)| seen.is_none())?;
-        Ok(match read {
-            Read::Plain(Seen(seen), overtaken) => Self::new(seen.unwrap_or_default(), overtaken),
-            Read::Packed((seen, overtaken)) => Self {
-                seen: seen.into_context().map_err(Error::custom)?,
-                overtaken: overtaken.into_context().map_err(Error::custom)?.into(),
-                form: Derived(Form::Packed),
-            },
-        })
+        read_history(source, |none: NoShape| match none {}).map(|read| read.history)
     }
+}
+
+/// A history, and the shape of its store if that is serialised too.
+pub(super) struct Shaped<H, S> {
+    pub(super) history: H,
+    pub(super) shape: Option<S>,
+}
+
+impl Serialize for Shaped<&History, Cow<'_, Shape>> {
+    fn serialize<Sink: Serializer>(&self, sink: Sink) -> Result<Sink::Ok, Sink::Error> {
+        let Some(shape) = &self.shape else { return self.history.serialize(sink) };
+        HISTORY.write(sink, Form::Packed, &Ranges { runs: [HAS_SHAPE].into() }, &(shape, self.history))
+    }
+}
+
+impl<'de> Deserialize<'de> for Shaped<History, Shape> {
+    fn deserialize<Source: Deserializer<'de>>(source: Source) -> Result<Self, Source::Error> {
+        read_history(source, |(shape, history)| Self { history, shape: Some(shape) })
+    }
+}
+
+/// Reads a history in any form. `shaped` converts what follows the marker of a shape.
+fn read_history<'de, Source: Deserializer<'de>, WithShape: Deserialize<'de>>(
+    source: Source,
+    shaped: impl FnOnce(WithShape) -> Shaped<History, Shape>,
+) -> Result<Shaped<History, Shape>, Source::Error> {
+    let read: Read<Seen, DotSet, (Runs, Runs), WithShape> =
+        HISTORY.read(source, |Seen(seen)| seen.as_ref().err().copied())?;
+    let history = match read {
+        Read::Plain(Seen(seen), overtaken) => History::new(seen.unwrap_or_default(), overtaken),
+        Read::Packed((seen, overtaken)) => {
+            let seen = seen.into_context().map_err(Error::custom)?;
+            let overtaken = overtaken.into_context().map_err(Error::custom)?;
+            History { form: Derived(Form::Packed), ..History::new(seen, overtaken.into()) }
+        }
+        Read::Shaped(read) => return Ok(shaped(read)),
+    };
+    Ok(Shaped { history, shape: None })
 }
 
 /// The struct name and the two field names that serde sees in the plain form.
@@ -183,9 +235,10 @@ struct Layout {
     fields: &'static [&'static str; 2],
 }
 
-enum Read<First, Second, Packed> {
+enum Read<First, Second, Packed, WithShape> {
     Plain(First, Second),
     Packed(Packed),
+    Shaped(WithShape),
 }
 
 impl Layout {
@@ -208,23 +261,24 @@ impl Layout {
         First: Deserialize<'de>,
         Second: Deserialize<'de>,
         Packed: Deserialize<'de>,
+        WithShape: Deserialize<'de>,
     >(
         self,
         source: Source,
-        is_marker: fn(&First) -> bool,
-    ) -> Result<Read<First, Second, Packed>, Source::Error> {
+        marker: fn(&First) -> Option<Marker>,
+    ) -> Result<Read<First, Second, Packed, WithShape>, Source::Error> {
         source.deserialize_struct(
             self.name,
             self.fields,
-            EitherForm { layout: self, is_marker, rest: PhantomData },
+            EitherForm { layout: self, marker, rest: PhantomData },
         )
     }
 }
 
-struct EitherForm<First, Second, Packed> {
+struct EitherForm<First, Second, Packed, WithShape> {
     layout: Layout,
-    is_marker: fn(&First) -> bool,
-    rest: PhantomData<(Second, Packed)>,
+    marker: fn(&First) -> Option<Marker>,
+    rest: PhantomData<(Second, Packed, WithShape)>,
 }
 
 #[derive(Deserialize)]
@@ -240,10 +294,10 @@ enum Field {
     Other,
 }
 
-impl<'de, First: Deserialize<'de>, Second: Deserialize<'de>, Packed: Deserialize<'de>> Visitor<'de>
-    for EitherForm<First, Second, Packed>
+impl<'de, First: Deserialize<'de>, Second: Deserialize<'de>, Packed: Deserialize<'de>, WithShape: Deserialize<'de>> Visitor<'de>
+    for EitherForm<First, Second, Packed, WithShape>
 {
-    type Value = Read<First, Second, Packed>;
+    type Value = Read<First, Second, Packed, WithShape>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "struct {}", self.layout.name)
@@ -251,10 +305,10 @@ impl<'de, First: Deserialize<'de>, Second: Deserialize<'de>, Packed: Deserialize
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut fields: A) -> Result<Self::Value, A::Error> {
         let first = fields.next_element()?.ok_or_else(|| Error::invalid_length(0, &self))?;
-        let read = if (self.is_marker)(&first) {
-            fields.next_element()?.map(Read::Packed)
-        } else {
-            fields.next_element()?.map(|second| Read::Plain(first, second))
+        let read = match (self.marker)(&first) {
+            Some(Marker::Packed) => fields.next_element()?.map(Read::Packed),
+            Some(Marker::Shaped) => fields.next_element()?.map(Read::Shaped),
+            None => fields.next_element()?.map(|second| Read::Plain(first, second)),
         };
         read.ok_or_else(|| Error::invalid_length(1, &self))
     }
@@ -267,14 +321,19 @@ impl<'de, First: Deserialize<'de>, Second: Deserialize<'de>, Packed: Deserialize
             match field {
                 Field::First if first.is_none() => first = Some(fields.next_value()?),
                 Field::Second if second.is_none() => second = Some(fields.next_value()?),
-                Field::Packed if packed.is_none() => packed = Some(fields.next_value()?),
+                Field::Packed if packed.is_none() => {
+                    packed = Some(match first.as_ref().and_then(self.marker) {
+                        Some(Marker::Shaped) => Read::Shaped(fields.next_value()?),
+                        _ => Read::Packed(fields.next_value()?),
+                    });
+                }
                 Field::Other => _ = fields.next_value::<IgnoredAny>()?,
                 _ => return Err(Error::custom("a field is repeated")),
             }
         }
         let first = first.ok_or_else(|| Error::missing_field(self.layout.fields[0]))?;
-        if (self.is_marker)(&first) {
-            return packed.map(Read::Packed).ok_or_else(|| Error::missing_field("packed"));
+        if (self.marker)(&first).is_some() {
+            return packed.ok_or_else(|| Error::missing_field("packed"));
         }
         second
             .map(|second| Read::Plain(first, second))

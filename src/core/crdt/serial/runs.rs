@@ -33,8 +33,29 @@ impl Runs {
         Self::of(context.runs().iter().copied())
     }
 
+    /// Has the same result as `of` with each dot, but takes the dots a group at a time.
     pub(super) fn of_table<V>(table: &Table<V>) -> Self {
-        Self::of(table.keys().map(DotRange::of))
+        let Self(mut actors) = Self::default();
+        let mut end = 0;
+        table.alternating_keys().for_each(|(Dot { actor, seq: first }, count)| {
+            if actors.last().is_none_or(|(previous, _)| *previous != actor) {
+                actors.push((actor, Vec::new()));
+                end = 0;
+            }
+            let Some((_, runs)) = actors.last_mut() else { return };
+            let count = u64::from(count);
+            // Fill the open run first. A group is shorter than a run, so the rest fits into one more.
+            let mut appended = 0;
+            if let Some((_, open)) = runs.last_mut().filter(|_| first - end == STRIDE) {
+                appended = count.min(MAX_ALTERNATING - 1 - u64::try_from(*open).unwrap_or_default());
+                *open += u128::from(appended);
+            }
+            if appended < count {
+                runs.push((first - end, u128::from(count - appended - 1)));
+            }
+            end = first + (count - 1) * STRIDE;
+        });
+        Self(actors)
     }
 
     fn of(ranges: impl Iterator<Item = DotRange>) -> Self {

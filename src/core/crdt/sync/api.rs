@@ -1,10 +1,11 @@
 //! The interface to the application, and the messages between replicas.
 
 use alloc::collections::BTreeSet;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::{Digest, EpochEnds, ShortMessage, Snapshot, TransferMessage};
-use crate::crdt::{Crdt, Delta, DotStore, Patch, Refusal};
+use crate::crdt::{Crdt, Delta, DotStore, Patch, Refusal, Scope};
 use crate::id::{NodeId, RequestId};
 
 /// The timers of a replica.
@@ -60,12 +61,20 @@ pub enum Request<O> {
         /// The operations, in order.
         ops: Vec<O>,
     },
+    /// The application has dealt with the state of a [`Notice::Outdated`], so delete it from the store. Answered with
+    /// [`Notice::Changed`], also if there is no such state.
+    Dismiss {
+        /// Correlates the answer.
+        id: RequestId,
+        /// The `number` of the notice.
+        number: u64,
+    },
 }
 
 /// A notice to the application.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "serde", serde(bound(deserialize = "S: DotStore + serde::Deserialize<'de>")))]
+#[cfg_attr(feature = "serde", serde(bound(deserialize = "S: DotStore + serde::Serialize + serde::Deserialize<'de>")))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 #[non_exhaustive]
 pub enum Notice<S> {
@@ -91,17 +100,19 @@ pub enum Notice<S> {
         /// Why.
         reason: Refusal,
     },
-    /// A node was admitted or retired. Repeated at each start. A node that is not a member learns of changes only at its start and
-    /// when it makes one.
+    /// A node was admitted or retired. Repeated at each start.
     Members {
         /// All members.
         members: BTreeSet<NodeId>,
     },
     /// A pruning is about to drop entries that its node may never have had, because that node has lost a disk: see
-    /// [backups](super#backups). The notice is not repeated after a crash, so retain a backup until its node is in sync.
+    /// [backups](super#backups). The state is durable, and the notice is repeated at each start, until you
+    /// [dismiss](Request::Dismiss) it.
     Outdated {
         /// The state with these changes, from which the application can make them again.
         state: Crdt<S>,
+        /// Identifies the state among those that are not dismissed. A later one has a greater number.
+        number: u64,
     },
     /// A message was dropped, because its sender was never a replica, or it names more than
     /// [`max_replicas`](super::Config::max_replicas), or its chunks do not decode.
@@ -114,12 +125,20 @@ pub enum Notice<S> {
         /// The peer.
         node: NodeId,
     },
+    /// Changes of a peer were dropped, because its program has another type for them, and we would read other values than it wrote.
+    /// Repeated until one of the programs is corrected.
+    ChangedType {
+        /// The peer.
+        from: NodeId,
+        /// The innermost field of a `Document` that has the difference. Empty if the difference is outside any `Document`.
+        field: String,
+    },
 }
 
 /// A message between replicas.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "serde", serde(bound(deserialize = "S: DotStore + serde::Deserialize<'de>")))]
+#[cfg_attr(feature = "serde", serde(bound(deserialize = "S: DotStore + serde::Serialize + serde::Deserialize<'de>")))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 #[non_exhaustive]
 #[allow(clippy::large_enum_variant, reason = "the large variant is the usual one")]
@@ -195,7 +214,7 @@ pub enum Purpose {
 /// Changes in a message, and in the log of a replica.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "serde", serde(bound(deserialize = "S: DotStore + serde::Deserialize<'de>")))]
+#[cfg_attr(feature = "serde", serde(bound(deserialize = "S: DotStore + serde::Serialize + serde::Deserialize<'de>")))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 #[allow(clippy::exhaustive_enums, reason = "its bytes are versioned on disk and on the wire")]
 pub enum Changes<S> {
@@ -216,10 +235,15 @@ impl<S: DotStore> Changes<S> {
         match self {
             Self::None => false,
             Self::Delta(delta) => state.join(delta),
-            Self::Patch(patch) => state.join_patch(patch),
+            // Replicas compare their prunings by digests, so these patches have no lineage.
+            Self::Patch(patch) => {
+                patch.has_base(state) && state.join_store(&patch.rest.store, &patch.rest.history, Scope::States)
+            }
             Self::State(snapshot) => {
                 state.clone_from(&snapshot.state);
                 state.unpack();
+                state.history.check.0 = None;
+                state.lineage.0 = snapshot.lineage();
                 true
             }
         }
@@ -235,7 +259,7 @@ impl<S: DotStore> Changes<S> {
         state: &Crdt<S>,
         part: fn(&S) -> &P,
     ) -> Option<Vec<P::Key>> {
-        use crate::crdt::{Join, Scope};
+        use crate::crdt::Join;
 
         match self {
             Self::None => Some(Vec::new()),

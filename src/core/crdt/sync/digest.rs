@@ -105,6 +105,15 @@ impl DigestHasher {
     }
 }
 
+/// A hash of the latest pruning of each node, or 0 if there is none (see `crdt/lineage.rs`). Saved states
+/// contain it, so the algorithm must not change.
+pub(super) fn lineage(generations: impl Iterator<Item = (NodeId, Generation)>) -> u64 {
+    let hash = generations.fold(0, |hash, (node, generation)| {
+        absorb(hash, &[node.0, generation.number(), generation.stable_events, generation.author.0])
+    });
+    u64::try_from(hash >> 64).unwrap_or_default()
+}
+
 #[inline]
 fn absorb(mut hash: u128, words: &[u64]) -> u128 {
     for word in words {

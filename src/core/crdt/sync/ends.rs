@@ -41,10 +41,6 @@ struct Forgotten {
 crate::id::no_nodes_inside!(Forgotten);
 
 impl EpochEnds {
-    pub(super) fn has_node(&self, node: NodeId) -> bool {
-        self.nodes.contains_key(&node)
-    }
-
     /// All events of the forgotten epochs, up to the recorded end of each.
     pub(super) fn events(&self) -> CausalContext {
         let mut events = CausalContext::default();

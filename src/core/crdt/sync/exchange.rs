@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use core::mem::take;
 
 use super::digest::has_newer;
-use super::{AntiEntropy, Changes, Digest, EpochEnds, Message, Purpose, Timer};
+use super::{AntiEntropy, Changes, Digest, EpochEnds, Membership, Message, Notice, Purpose, Timer};
 use crate::crdt::{Crdt, Delta, DotStore, Scope};
 use crate::id::NodeId;
 use crate::machine::Context;
@@ -15,10 +15,14 @@ impl<S: DotStore> AntiEntropy<S> {
         from: NodeId,
         digest: Digest,
         purpose: Purpose,
-        changes: Changes<S>,
+        mut changes: Changes<S>,
         ends: EpochEnds,
         cx: &mut impl Context<Self>,
     ) {
+        if let Err(field) = self.take_check(&mut changes) {
+            // We drop the message and change nothing, so the notice need not wait for an fsync.
+            return cx.notify_immediate(Notice::ChangedType { from, field: field.into() });
+        }
         // If too many entries are waiting for an fsync, drop the received changes. Our digest will still lack
         // them, so we request them again later.
         if !self.is_full() {
@@ -141,6 +145,9 @@ impl<S: DotStore> AntiEntropy<S> {
         if own.is_empty() && news.is_empty() {
             return;
         }
+        if !own.is_empty() {
+            self.wake_retired(cx);
+        }
         for peer in self.neighbours() {
             // Don't relay changes back to the peer that sent them. Otherwise, under load, two neighbours
             // would bounce an ever larger delta between them.
@@ -172,7 +179,7 @@ impl<S: DotStore> AntiEntropy<S> {
             // resend the changes only after a timeout. Where that may happen, send the whole digest.
             let may_mismatch = |known| self.has_long_digest() && !self.is_guessable_from(known, cx);
             if has_changes && self.known.get(&peer).is_some_and(may_mismatch) {
-                self.send_whole(peer, purpose, changes.outgoing(), cx);
+                self.send_whole(peer, purpose, self.outgoing(changes), cx);
             } else {
                 self.send(peer, purpose, changes, cx);
             }
@@ -197,7 +204,7 @@ impl<S: DotStore> AntiEntropy<S> {
     }
 
     fn send(&mut self, to: NodeId, purpose: Purpose, changes: Changes<S>, cx: &mut impl Context<Self>) {
-        let changes = changes.outgoing();
+        let changes = self.outgoing(changes);
         let message = match self.short_exchange(purpose, &changes, cx) {
             Some(short) => short,
             // A message without changes is sent in one piece. We start a chunked transfer for a bare digest
@@ -211,7 +218,7 @@ impl<S: DotStore> AntiEntropy<S> {
     }
 
     /// Sends an exchange with the whole digest, in chunks if it is long. `changes` must be in their
-    /// [outgoing](Changes::outgoing) form.
+    /// [outgoing](Self::outgoing) form.
     fn send_whole(&mut self, to: NodeId, purpose: Purpose, changes: Changes<S>, cx: &mut impl Context<Self>) {
         // A receiver of 0.1.4 takes an `Answer` with a long, unhashed digest as a sign that we lack short
         // digests, and then prunes much more often. Send a `Push` instead, which demands no reply either.
@@ -219,6 +226,21 @@ impl<S: DotStore> AntiEntropy<S> {
             if purpose == Purpose::Answer && self.has_long_digest() { Purpose::Push } else { purpose };
         let whole = self.offer_if_long(to, self.whole_exchange(self.digest(), purpose, changes), cx);
         cx.send(to, whole);
+    }
+
+    /// Sends our digest to some retired replicas that may not know of their retirement. One that was cut off
+    /// meanwhile still believes that it is in sync, and would never ask. Once it knows, it asks by itself.
+    fn wake_retired(&mut self, cx: &mut impl Context<Self>) {
+        let is_unaware = |(node, decision): &(&NodeId, &Membership)| {
+            let known = self.known.get(node).and_then(|digest| digest.decisions.get(node));
+            !decision.is_member && **node != self.me && known != Some(decision)
+        };
+        let unaware: Vec<NodeId> = self.decisions.iter().filter(is_unaware).map(|(node, _)| *node).collect();
+        // Most of them are gone for good, so bound the cost, and start with another one for each change.
+        let first = usize::try_from(self.log_end).unwrap_or(0).checked_rem(unaware.len()).unwrap_or(0);
+        for peer in unaware.iter().cycle().skip(first).take(unaware.len().min(self.config.fan_out)) {
+            self.send(*peer, Purpose::Push, Changes::None, cx);
+        }
     }
 
     /// If we are the only member, sends our digest to the retired replicas. We may have started from a backup
@@ -269,6 +291,7 @@ impl<S: DotStore> AntiEntropy<S> {
         // `is_in_sync` considers only members. Check the flights and transfers too, because those with
         // retired replicas also need the timer.
         let is_idle = self.is_in_sync()
+            && !self.must_poll()
             && self.flights.values().all(|flight| flight.left == 0)
             && self.incoming.values().all(|incoming| !incoming.is_open());
         match (self.syncs, is_idle) {

@@ -31,6 +31,11 @@ impl<S: DotStore> AntiEntropy<S> {
         self.others().next().is_none()
     }
 
+    /// Whether we are retired. The members then push no changes to us, so we ask for them in each interval.
+    pub(super) fn must_poll(&self) -> bool {
+        self.decisions.get(&self.me).is_some_and(|decision| !decision.is_member) && !self.is_alone()
+    }
+
     fn undecided(&self) -> impl Iterator<Item = NodeId> + use<'_, S> {
         self.config.replicas.iter().copied().filter(|node| !self.decisions.contains_key(node))
     }

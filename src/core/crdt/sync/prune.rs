@@ -29,7 +29,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 
 use super::recovery::DEFERRED;
 use super::summing::Summing;
-use super::{AntiEntropy, Cell, Changes, Config, EpochEnds, Notice};
+use super::{AntiEntropy, Cell, Changes, Config, EpochEnds};
 use crate::clock::{Actor, CausalContext, DotRange, Epoch};
 use crate::crdt::kernel::Part;
 use crate::crdt::{Change, Crdt, Delta, DotStore, Scope};
@@ -77,7 +77,7 @@ crate::id::no_nodes_inside!(Generation, Pruning);
 /// A complete state, with the latest pruning of each node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "serde", serde(bound(deserialize = "S: DotStore + serde::Deserialize<'de>")))]
+#[cfg_attr(feature = "serde", serde(bound(deserialize = "S: DotStore + serde::Serialize + serde::Deserialize<'de>")))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub struct Snapshot<S> {
     pub(in crate::crdt) state: Crdt<S>,
@@ -91,6 +91,10 @@ impl<S: DotStore> Snapshot<S> {
 
     pub(super) fn generation(&self, node: NodeId) -> Option<Generation> {
         self.prunings.get(&node).map(|pruning| pruning.generation)
+    }
+
+    pub(super) fn lineage(&self) -> u64 {
+        super::digest::lineage(self.generations())
     }
 
     fn next_number(&self, node: NodeId) -> u64 {
@@ -146,16 +150,11 @@ impl<S: DotStore> Snapshot<S> {
     /// Whether adopting the later prunings of `other` would drop a change that the pruning node may never
     /// have had, because it lost a disk.
     ///
-    /// `ends` tells us which events the pruning nodes had (see `ends.rs`), but an older release does not pass
-    /// the ends on. Without them, we trust a pruning if it is by another node and directly follows the one
-    /// that we know. That is the normal case for every member, and the pruning node has waited for each
-    /// member's confirmation.
+    /// `ends` tells us which events the pruning nodes had (see `ends.rs`). If a crash has lost them, every
+    /// entry that we drop is in doubt.
     fn may_lose_changes(&self, other: &Self, ends: &EpochEnds, me: Actor, has_counters: bool) -> bool {
-        let is_next = |node| other.generation(node).is_some_and(|it| it.number == self.next_number(node));
-        let is_trusted = |node| !ends.has_node(node) && node != me.node && is_next(node);
         let obsolete = self.obsolete_epochs(other, me, has_counters);
-        let unknown = obsolete.difference(other.state.seen()).difference(&ends.events());
-        let doubtful = unknown.of_actors(|actor| !is_trusted(actor.node));
+        let doubtful = obsolete.difference(other.state.seen()).difference(&ends.events());
         obsolete.runs().iter().any(|run| self.was_cut_short(other, run.actor))
             || !self.state.live().intersection(&doubtful).is_empty()
     }
@@ -274,8 +273,8 @@ impl<S: DotStore> AntiEntropy<S> {
         }
         let has_counters = self.state().has(Part::Counter) || theirs.state.has(Part::Counter);
         let me = self.actor();
-        if self.data.may_lose_changes(&theirs, &ends, me, has_counters) {
-            cx.notify(Notice::Outdated { state: self.state().clone() });
+        if self.data.may_lose_changes(&theirs, &ends, me, has_counters) && !self.keep_lost(cx) {
+            return;
         }
         let before = self.has_lists.then(|| self.state().clone());
         theirs.adopt_prunings(&self.data, me, has_counters);
@@ -296,6 +295,7 @@ impl<S: DotStore> AntiEntropy<S> {
         // Create an event without a delta, which stands for our whole state. Otherwise two replicas that have
         // dropped different entries could have equal digests and never reconcile (see the module header).
         self.data.state.history.seen.insert(Change::new(&mut self.own.0).event());
+        self.data.state.lineage.0 = self.data.lineage();
         self.unsent = Delta::default();
         self.relay.news.clear();
         self.flights.clear();

@@ -2,8 +2,10 @@
 //! written when the log is compacted.
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use core::mem::take;
 
 use super::log_size::{LogSize, encode_entry};
+use super::lost::LostStates;
 use super::recent::{Encoded, Recent};
 use super::relay::{Echo, Relay};
 use super::short::Shortening;
@@ -14,7 +16,8 @@ use super::{
 use crate::clock::Epoch;
 use crate::crdt::kernel::Part;
 use crate::crdt::replica::OwnReplica;
-use crate::crdt::{Delta, DotStore, Replica};
+use crate::crdt::store::Derived;
+use crate::crdt::{Crdt, Delta, DotStore, Replica};
 use crate::durable::{
     DurableState, IDENTITY, Identity, Image, Record, Recover, RecoverError, read_cell, replay,
 };
@@ -33,7 +36,7 @@ const LOG: LogId = LogId(0);
 /// The value of a durable cell.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "serde", serde(bound(deserialize = "S: DotStore + serde::Deserialize<'de>")))]
+#[cfg_attr(feature = "serde", serde(bound(deserialize = "S: DotStore + serde::Serialize + serde::Deserialize<'de>")))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 #[non_exhaustive]
 pub enum Cell<S> {
@@ -54,6 +57,13 @@ pub enum Cell<S> {
     Collector(NodeId),
     /// The ends of the pruned epochs.
     Ends(EpochEnds),
+    /// The content of a [`Notice::Outdated`] that the application has not dismissed.
+    Lost {
+        /// The number of the notice.
+        number: u64,
+        /// The state from before the pruning.
+        state: Crdt<S>,
+    },
 }
 
 impl<S: DotStore> AntiEntropy<S> {
@@ -71,6 +81,8 @@ impl<S: DotStore> AntiEntropy<S> {
             identity_persisted: false,
             data: Snapshot::default(),
             ends: EpochEnds::default(),
+            lost: LostStates::default(),
+            has_unchecked_records: Derived(false),
             decisions: BTreeMap::new(),
             round: None,
             summing: Summing::default(),
@@ -104,7 +116,7 @@ impl<S: DotStore> AntiEntropy<S> {
     #[cfg(feature = "std")]
     pub(crate) fn first_records(
         owner: Identity,
-        state: &crate::crdt::Crdt<S>,
+        state: &Crdt<S>,
     ) -> [Record<Cell<S>, Changes<S>>; 2] {
         let whole = Snapshot { state: state.clone(), prunings: BTreeMap::new() };
         let identity = Cell::Identity { owner, epoch: Epoch(0) };
@@ -161,6 +173,14 @@ impl<S: DotStore> AntiEntropy<S> {
         self.unwritten = self.unwritten.saturating_add(1);
     }
 
+    /// Writes the whole state with its check, if an earlier release has stored it without one. Otherwise that
+    /// data could be misread after a change of its type, until the log is next compacted.
+    pub(super) fn add_missing_check(&mut self, cx: &mut impl Context<Self>) {
+        if take(&mut self.has_unchecked_records.0) {
+            cx.persist(Record::Put { cell: STATE, value: Cell::State(self.data.for_disk()) });
+        }
+    }
+
     fn remember(&mut self, changes: &Changes<S>, encoded: Option<Encoded<S>>) {
         if let Changes::Delta(delta) = changes {
             self.recent.push(delta, encoded, self.config.max_recent_deltas);
@@ -174,7 +194,11 @@ impl<S: DotStore> AntiEntropy<S> {
 
     fn restore(&mut self, changes: &Changes<S>) {
         match changes {
-            Changes::State(snapshot) => self.data.clone_from(snapshot),
+            Changes::State(snapshot) => {
+                let foreign = take(&mut self.data.state.foreign);
+                self.data.clone_from(snapshot);
+                self.data.state.foreign = foreign;
+            }
             _ => _ = changes.join_into(&mut self.data.state),
         }
         // Recovery has no codec, so cache the delta in decoded form. `estimate_log` encodes it at startup.
@@ -203,18 +227,26 @@ where
                 "the epoch was used in the last run: draw a new one at random at each start",
             ));
         }
-        if let Some(state) = read_cell!(stored, STATE, Cell::State(state) => state) {
+        let state = read_cell!(stored, STATE, Cell::State(state) => state);
+        let has_checked_state = state.as_ref().is_some_and(|it| it.state.history.check.0.is_some());
+        if let Some(state) = state {
             replica.data = state;
-            replica.data.state.unpack();
+            let state = &mut replica.data.state;
+            state.foreign.0 = state.history.take_check().map_err(RecoverError::ChangedType)?;
+            state.unpack();
+            replica.has_unchecked_records.0 = !has_checked_state;
         }
+        replica.recover_lost(stored)?;
         replica.decisions =
             read_cell!(stored, MEMBERS, Cell::Members(decisions) => decisions).unwrap_or_default();
         replica.deferred = read_cell!(stored, DEFERRED, Cell::Deferred(by, epochs) => (by, epochs));
-        replay(stored, LOG, |index, changes| {
+        replay(stored, LOG, |index, mut changes| {
             if replica.log_entries > 0 && index != replica.log_end.saturating_add(1) {
                 let expected = replica.log_end.saturating_add(1);
                 return Err(RecoverError::Gap { log: LOG, expected, found: index });
             }
+            replica.has_unchecked_records.0 |= !has_checked_state && changes.lacks_check();
+            replica.take_check(&mut changes).map_err(RecoverError::ChangedType)?;
             replica.restore(&changes.unpacked());
             replica.log_end = index;
             replica.log_entries = replica.log_entries.saturating_add(1);
@@ -222,6 +254,7 @@ where
         })?;
         replica.ends =
             read_cell!(stored, ENDS, Cell::Ends(ends) => ends).unwrap_or_default().matching(&replica.data);
+        replica.data.state.lineage.0 = replica.data.lineage();
         replica.has_lists = replica.state().has(Part::Place);
         Ok(replica)
     }
@@ -244,6 +277,7 @@ where
         if is_same
             && stored.digest() == self.digest()
             && stored.ends == self.ends
+            && stored.lost().map(|(number, _)| number).eq(self.lost().map(|(number, _)| number))
             && stored.deferred == self.deferred
             && stored.log_end == self.log_end
         {

@@ -16,6 +16,10 @@
 //! reached its baseline. Any digest beyond that baseline arose after the last restore, so reports about it
 //! are true.
 //!
+//! **Replicas that reach only a server** have no working tree, and never stop asking. A rotation through
+//! many members would rarely come to the server. So in each interval they also ask their *contact*: the member
+//! that they last heard from. That one exchange carries the changes in both directions.
+//!
 //! **Reports are not used for garbage collection**, which asks each member for its own digest.
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -27,6 +31,9 @@ use super::{AntiEntropy, Digest, EpochEnds, Purpose};
 use crate::crdt::{Delta, DotStore};
 use crate::id::NodeId;
 use crate::machine::Context;
+
+/// A replica has a contact only if a rotation through the members takes more than this many intervals.
+const MAX_ROTATION_INTERVALS: usize = 3;
 
 /// The in-memory state for relaying along the tree. It stays empty in a group that is small enough to send to
 /// all.
@@ -44,6 +51,21 @@ pub(super) struct Relay<S> {
     baseline: Digest,
     /// Where `next_to_ask` continues its round-robin over the members.
     asked: Option<NodeId>,
+    contact: Contact,
+}
+
+/// The search for a member that we can reach (see the module header).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "check", derive(crate::id::Permute))]
+enum Contact {
+    /// We have asked nobody since our start.
+    #[default]
+    Unsought,
+    /// We have asked a few members, without a reply so far.
+    AskedFew,
+    /// We have asked every member once, without a reply so far.
+    AskedAll,
+    Found(NodeId),
 }
 
 /// Which members are known to have our current digest, and how far we have got in reporting that along the
@@ -61,6 +83,10 @@ pub(super) struct Echo {
 impl<S: DotStore> AntiEntropy<S> {
     fn is_relaying(&self) -> bool {
         self.others().nth(self.config.fan_out).is_some()
+    }
+
+    fn rotates_slowly(&self) -> bool {
+        self.others().nth(self.config.fan_out.saturating_mul(MAX_ROTATION_INTERVALS)).is_some()
     }
 
     /// Our parent and children in the relay tree. In a small group, all other members.
@@ -92,6 +118,9 @@ impl<S: DotStore> AntiEntropy<S> {
     pub(super) fn note_digest(&mut self, from: NodeId, mine: Digest) {
         if !self.is_relaying() {
             return;
+        }
+        if self.rotates_slowly() {
+            self.relay.contact = Contact::Found(from);
         }
         if self.is_equal(from) {
             self.relay.echo.holders.insert(from);
@@ -172,9 +201,35 @@ impl<S: DotStore> AntiEntropy<S> {
 
     /// The members to ask in this sync interval.
     pub(super) fn next_to_ask(&mut self) -> Vec<NodeId> {
-        let mut pending: Vec<NodeId> = self.others().filter(|peer| self.needs_digest(*peer)).collect();
+        let must_poll = self.must_poll();
+        let pending: Vec<NodeId> = self.others().filter(|peer| must_poll || self.needs_digest(*peer)).collect();
+        let width = self.config.fan_out;
+        if pending.len() <= width.saturating_mul(MAX_ROTATION_INTERVALS) {
+            return self.rotate(pending, width);
+        }
+        // Until we have heard from somebody, try the member with the lowest id. That is usually the server,
+        // because only that member collects garbage.
+        let contact = match self.relay.contact {
+            Contact::Found(contact) => Some(contact),
+            Contact::AskedFew => {
+                self.relay.contact = Contact::AskedAll;
+                return pending;
+            }
+            Contact::Unsought => {
+                self.relay.contact = Contact::AskedFew;
+                self.others().min()
+            }
+            Contact::AskedAll => self.others().min(),
+        };
+        let mut asked = self.rotate(pending, width.saturating_sub(1).max(1));
+        asked.extend(contact.filter(|contact| !asked.contains(contact)));
+        asked
+    }
+
+    /// The next `width` of the `pending` members, in rotation.
+    fn rotate(&mut self, mut pending: Vec<NodeId>, width: usize) -> Vec<NodeId> {
         let last = take(&mut self.relay.asked).unwrap_or(self.me);
-        if pending.len() <= self.config.fan_out {
+        if pending.len() <= width {
             return pending;
         }
         pending.sort_unstable_by_key(|peer| (*peer <= last, *peer));
@@ -183,7 +238,7 @@ impl<S: DotStore> AntiEntropy<S> {
         // members that have had the same digest, and that we then need not ask (see the module header).
         // Members with distant ids are in different parts of the relay tree, so their answers overlap less.
         // They are also less likely to have failed together.
-        let stride = pending.len().div_ceil(self.config.fan_out.max(1));
+        let stride = pending.len().div_ceil(width.max(1));
         pending.into_iter().step_by(stride).collect()
     }
 }

@@ -7,6 +7,10 @@
 //! The sender repeats the offer at most once per sync interval, and retransmits chunks only when a reply
 //! shows that they were lost (see `window.rs`). Timing affects only efficiency: transfer ids and offsets
 //! alone decide which bytes the receiver accepts.
+//!
+//! Only the driver knows whether a peer can read the check of the type (see `packing.rs`). So the sender also
+//! encodes the message without it, under another id. `for_peer` makes the offer name that id for an older
+//! peer, and the id in the first reply tells the sender which encoding to keep.
 
 use alloc::vec::Vec;
 use core::marker::PhantomData;
@@ -34,6 +38,9 @@ const LONG_CHUNKS: usize = 4;
 pub struct TransferMessage<S> {
     header: Header,
     body: Body,
+    /// In an offer, the header and the length of the message without its check. Never encoded.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    unchecked: Option<(Header, u64)>,
     #[cfg_attr(feature = "serde", serde(skip))]
     store: PhantomData<fn() -> S>,
 }
@@ -91,11 +98,23 @@ enum Reply {
 
 impl Header {
     const fn with<S>(self, body: Body) -> Message<S> {
-        Message::Transfer(TransferMessage { header: self, body, store: PhantomData })
+        Message::Transfer(TransferMessage { header: self, body, unchecked: None, store: PhantomData })
     }
 }
 
 impl<S> TransferMessage<S> {
+    pub(super) const fn offers_changes(&self) -> bool {
+        matches!(self.body, Body::Offer { .. })
+    }
+
+    /// Makes this offer name the message without its check. Returns false if that encoding is gone, because
+    /// the peer has replied as a newer release before.
+    pub(super) const fn offer_unchecked(&mut self) -> bool {
+        let (Some(unchecked), Body::Offer { length, .. }) = (self.unchecked, &mut self.body) else { return false };
+        (self.header, *length) = unchecked;
+        true
+    }
+
     /// Sets the digest of an offer.
     pub(super) fn with_digest(mut self, new: Digest) -> Self {
         if let Body::Offer { digest, .. } = &mut self.body {
@@ -108,7 +127,7 @@ impl<S> TransferMessage<S> {
 #[cfg(feature = "arbitrary")]
 impl<'a, S> arbitrary::Arbitrary<'a> for TransferMessage<S> {
     fn arbitrary(u: &mut arbitrary::Unstructured<'a>) -> arbitrary::Result<Self> {
-        Ok(Self { header: u.arbitrary()?, body: u.arbitrary()?, store: PhantomData })
+        Ok(Self { header: u.arbitrary()?, body: u.arbitrary()?, unchecked: None, store: PhantomData })
     }
 }
 
@@ -118,6 +137,10 @@ pub(super) struct Outgoing {
     id: (Epoch, u64),
     window: Window,
     bytes: Vec<u8>,
+    /// The id and the bytes of the message without its check, until the peer's first reply.
+    unchecked: Option<((Epoch, u64), Vec<u8>)>,
+    /// Whether `bytes` has the check.
+    is_checked: bool,
     /// Whether the peer has replied. The first offer is held back until the content is fsynced, so a reply
     /// proves that the content is durable.
     is_answered: bool,
@@ -130,6 +153,15 @@ impl Outgoing {
 
     const fn header(&self) -> Header {
         Header { id: self.id, bit: self.window.bit }
+    }
+
+    /// Keeps only the encoding that a reply with this id has asked for.
+    fn select_encoding(&mut self, replied: (Epoch, u64)) {
+        if let Some((id, bytes)) = self.unchecked.take_if(|(id, _)| *id == replied) {
+            (self.id, self.bytes, self.is_checked) = (id, bytes, false);
+        } else if self.id == replied {
+            self.unchecked = None;
+        }
     }
 }
 
@@ -167,16 +199,27 @@ impl<S: DotStore> AntiEntropy<S> {
     pub(super) fn offer_if_long(
         &mut self,
         to: NodeId,
-        message: Message<S>,
+        mut message: Message<S>,
         cx: &impl Context<Self>,
     ) -> Message<S> {
-        let bytes = cx.codec().and_then(|codec| (codec.encode)(&message)).unwrap_or_default();
+        let encode = |message: &Message<S>| cx.codec().and_then(|codec| (codec.encode)(message));
+        let bytes = encode(&message).unwrap_or_default();
         if bytes.len() <= Self::chunk_bytes(cx) {
             return message;
         }
         let has_changes = !matches!(message, Message::Exchange { changes: Changes::None, .. });
-        let id = self.next_id();
-        let outgoing = Outgoing { id, window: Window::default(), bytes, is_answered: false, has_changes };
+        message.remove_check();
+        // The checked encoding gets the greater id, because a receiver that is offered both keeps that one.
+        let unchecked = has_changes.then(|| encode(&message)).flatten().map(|bytes| (self.next_id(), bytes));
+        let outgoing = Outgoing {
+            id: self.next_id(),
+            window: Window::default(),
+            bytes,
+            unchecked,
+            is_checked: has_changes,
+            is_answered: false,
+            has_changes,
+        };
         let offer = self.offer(&outgoing, self.digest(), cx);
         self.begin_flight(to, Some(outgoing));
         offer
@@ -193,7 +236,12 @@ impl<S: DotStore> AntiEntropy<S> {
             return outgoing.header().with(Body::DigestOffer { length });
         }
         let body = Body::Offer { length, digest: Digest::default() };
-        let offer = TransferMessage { header: outgoing.header(), body, store: PhantomData };
+        let header = outgoing.header();
+        let unchecked = match &outgoing.unchecked {
+            Some((id, bytes)) => Some((Header { id: *id, ..header }, bytes.len() as u64)),
+            None => (!outgoing.is_checked).then_some((header, length)),
+        };
+        let offer = TransferMessage { header, body, unchecked, store: PhantomData };
         self.shortened(short::Body::Offer(offer), digest, cx)
     }
 
@@ -327,6 +375,7 @@ impl<S: DotStore> AntiEntropy<S> {
 
     fn on_reply(&mut self, from: NodeId, header: Header, reply: Reply, cx: &mut impl Context<Self>) {
         let Some(flight) = self.flights.get_mut(&from) else { return };
+        flight.transfer.iter_mut().for_each(|outgoing| outgoing.select_encoding(header.id));
         let Some(outgoing) = flight.transfer.as_mut().filter(|outgoing| outgoing.id == header.id) else {
             return;
         };
