@@ -1,14 +1,18 @@
 //! The cost of a change of a CRDT, with anti-entropy among three replicas.
 
+#[path = "../../models/src/crdt/indexed.rs"]
+mod indexed;
+
 use std::sync::Arc;
 
 use criterion::Criterion;
 use quorate::clock::Epoch;
 use quorate::crdt::sync::{AntiEntropy, Config, Incarnation, Notice, Request};
-use quorate::crdt::{AddWinsSet, GCounter, List, ListOp, SetOp};
+use quorate::crdt::{AddWinsSet, GCounter, SetOp};
 use quorate::id::{ClusterId, NodeId};
 
 use crate::bench;
+use indexed::{IndexOp, IndexedList};
 use crate::nodes::{BATCH, ID, IDS, Nodes};
 
 pub(crate) fn all(criterion: &mut Criterion) {
@@ -29,10 +33,10 @@ pub(crate) fn all(criterion: &mut Criterion) {
     bench(criterion, "crdt", "add to a set of 1000", BATCH, |bencher| {
         sets.measure(bencher, 0, &mut add, is_answer);
     });
-    let (mut lists, mut edits) = (Nodes::<AntiEntropy<List<u64>>>::new(member), 0usize);
+    let (mut lists, mut edits) = (Nodes::<AntiEntropy<IndexedList<u64>>>::new(member), 0usize);
     let mut edit = || {
         edits += 1;
-        let op = if edits > 1000 && edits % 2 == 0 { ListOp::Remove(500) } else { ListOp::Insert(0, 7) };
+        let op = if edits > 1000 && edits % 2 == 0 { IndexOp::Remove(500) } else { IndexOp::Insert(0, 7) };
         Request::Change { id: ID, wall_ms: 0, op }
     };
     bench(criterion, "crdt", "edit a list of 1000", BATCH, |bencher| {

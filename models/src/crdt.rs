@@ -15,7 +15,8 @@
 // | `record_map.rs`, `variants.rs` | the same for a map of whole records, and for an enum in two releases |
 // | `compactions.rs` | the same for a list that is compacted while it changes |
 // | `check.rs` | the same for a user's type, in a test |
-// | `releases.rs` | a group with a member that lacks short digests |
+// | `releases.rs` | a group with a member of 0.1.4 |
+// | `indexed.rs` | a list that is edited by index |
 // | `worlds.rs` | the list of worlds and their bounds |
 // | `fuzz.rs` | fuzzing of histories, of a group of replicas, and of decoders |
 // | `simulation.rs` | deterministic simulation of long runs by a seed |
@@ -23,6 +24,7 @@
 mod check;
 mod compactions;
 pub mod fuzz;
+pub(crate) mod indexed;
 mod lists;
 pub mod properties;
 mod record_map;

@@ -43,7 +43,9 @@ use serde::de::DeserializeOwned;
 
 use crate::crdt::sync::{AntiEntropy, Changes, Request};
 use crate::crdt::{Crdt, DotStore, Keys, Refusal};
+use crate::driver::adapter::reply::Promise;
 use crate::driver::adapter::running::{RunningNode, forward_lifecycle, forward_probes};
+use crate::driver::event_loop::drain::Ticket;
 use crate::driver::event_loop::error::{NodeError, RequestError};
 use crate::driver::event_loop::health::NodeHealth;
 use crate::driver::event_loop::node::Handle;
@@ -144,7 +146,7 @@ impl<S: Syncable> SyncedCrdt<S> {
     pub fn take_lost(&self) -> Option<Crdt<S>> {
         let (number, state) = lock(&self.0.hub.lost).pop_front()?;
         // If this request fails, the state is offered again after the next start.
-        drop(self.submit(|id| Request::Dismiss { id, number }));
+        drop(self.submit_with(Reply::awaited, |id| Request::Dismiss { id, number }));
         Some(state)
     }
 
@@ -222,9 +224,17 @@ impl<S: Syncable> SyncedCrdt<S> {
     }
 
     fn submit(&self, request: impl FnOnce(RequestId) -> Request<S::Op>) -> Reply {
+        self.submit_with(|ticket| Reply::reported(ticket, |error| !matches!(error, Error::Refused(_))), request)
+    }
+
+    fn submit_with(
+        &self,
+        reply: impl FnOnce(Ticket) -> (Promise<(), Error>, Reply),
+        request: impl FnOnce(RequestId) -> Request<S::Op>,
+    ) -> Reply {
         let callers = &self.0.hub.callers;
         let Some(ticket) = self.0.handle.drain().accept() else { return Reply::failed(Error::Stopped) };
-        callers.register(ticket, |id| {
+        callers.register(reply(ticket), |id| {
             self.0.handle.request(request(id)).map_err(|error| match error {
                 RequestError::Full(_) => Error::Busy,
                 RequestError::Stopped(_) => Error::Stopped,

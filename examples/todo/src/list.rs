@@ -19,7 +19,6 @@ impl Board {
     pub(crate) fn parse(&self, line: &str) -> Option<Vec<BoardOp>> {
         let (command, task) = line.split_once(' ')?;
         let task = task.trim().to_owned();
-        // Changes of others can arrive before this one is applied, so items are named by id, and not by index.
         let places = self.order.iter().enumerate().filter(|(_, other)| **other == task);
         let mut items = places.filter_map(|(index, _)| self.order.id(index));
         let set = |done| BoardOp::Tasks(MapOp::Update(task.clone(), done));
@@ -27,9 +26,9 @@ impl Board {
             ("add", None) => vec![set(false), BoardOp::Order(ListOp::Push(task.clone()))],
             ("add", Some(_)) => vec![set(false)],
             ("done", _) => vec![set(true)],
-            ("top", Some(item)) => vec![BoardOp::Order(ListOp::MoveItem { item, to: 0 })],
+            ("top", Some(item)) => vec![BoardOp::Order(ListOp::MoveBefore { item, neighbour: self.order.id(0)? })],
             ("top", None) if self.tasks.get(&task).is_some() => {
-                vec![BoardOp::Order(ListOp::Insert(0, task.clone()))]
+                vec![BoardOp::Order(ListOp::PushFront(task.clone()))]
             }
             ("remove", first) => {
                 let removals =

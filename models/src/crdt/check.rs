@@ -173,7 +173,7 @@ where
     }
 
     fn merge(&self, state: &mut Crdt<S>, other: &Crdt<S>) -> bool {
-        state.merge(other);
+        state.merge(other).expect("no state is pruned");
         true
     }
 

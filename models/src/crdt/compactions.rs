@@ -1,12 +1,13 @@
 //! Checks that compacting a list never changes its order. The histories build long chains of tombstones. We
 //! then compact each resulting list while the collecting replica and one other replica change it.
 
-use quorate::crdt::{Crdt, Delta, List, ListOp};
+use quorate::crdt::{Crdt, Delta};
 use quorate_check::crdt::{Origin, Replicated, Visible};
 
+use crate::crdt::indexed::{IndexedList, IndexOp};
 use super::types::replica_of;
 
-type Numbers = Crdt<List<u64>>;
+type Numbers = Crdt<IndexedList<u64>>;
 
 /// The length of each chain of tombstones. It exceeds `MAX_PASSIVE` in `list/garbage.rs`, so a compaction
 /// replaces the chain by a bridge.
@@ -26,14 +27,14 @@ pub(super) enum Edit {
 }
 
 impl Edit {
-    fn ops(self, value: u64) -> Vec<ListOp<u64>> {
+    fn ops(self, value: u64) -> Vec<IndexOp<u64>> {
         let (index, next, previous) = match self {
             Self::Forwards(index) => (index, index + 1, index),
             Self::Backwards(index) => (index, index, index + 1),
-            Self::Remove(index) => return vec![ListOp::Remove(index)],
+            Self::Remove(index) => return vec![IndexOp::Remove(index)],
         };
-        let trail = (0..TRAIL).flat_map(|_| [ListOp::Insert(next, value), ListOp::Remove(previous)]);
-        [ListOp::Insert(index, value)].into_iter().chain(trail).collect()
+        let trail = (0..TRAIL).flat_map(|_| [IndexOp::Insert(next, value), IndexOp::Remove(previous)]);
+        [IndexOp::Insert(index, value)].into_iter().chain(trail).collect()
     }
 }
 
@@ -50,7 +51,7 @@ pub(super) const fn list_compactions() -> Compactions {
 ///
 /// If `load` is set, the collecting replica first applies it as a change that is not stable yet, and then
 /// compacts. Otherwise it runs a plain collection, which builds no bridges.
-fn misplaces(stable: &Numbers, load: Option<ListOp<u64>>, insertions: &[Delta<List<u64>>]) -> bool {
+fn misplaces(stable: &Numbers, load: Option<IndexOp<u64>>, insertions: &[Delta<IndexedList<u64>>]) -> bool {
     let mut collector = replica_of(stable, COLLECTOR);
     let compacts = load.is_some();
     let mut twin = stable.clone();
@@ -66,7 +67,7 @@ fn misplaces(stable: &Numbers, load: Option<ListOp<u64>>, insertions: &[Delta<Li
         || insertions.iter().any(|insertion| after(&collected, insertion) != after(&twin, insertion))
 }
 
-fn after(list: &Numbers, delta: &Delta<List<u64>>) -> Vec<u64> {
+fn after(list: &Numbers, delta: &Delta<IndexedList<u64>>) -> Vec<u64> {
     let mut list = list.clone();
     list.join(delta);
     list.iter().copied().collect()
@@ -75,7 +76,7 @@ fn after(list: &Numbers, delta: &Delta<List<u64>>) -> Vec<u64> {
 impl Replicated for Compactions {
     type State = Numbers;
     type Op = Edit;
-    type Delta = Delta<List<u64>>;
+    type Delta = Delta<IndexedList<u64>>;
     /// Whether an item ends up misplaced in each of three cases: a plain collection, a compaction after an
     /// unstable removal, and one after an unstable insertion.
     type View = [bool; 3];
@@ -94,9 +95,9 @@ impl Replicated for Compactions {
 
     fn view(&self, stable: &Numbers) -> Self::View {
         let insert =
-            |index| stable.clone().apply(&mut replica_of(stable, AUTHOR), ListOp::Insert(index, u64::MAX));
+            |index| stable.clone().apply(&mut replica_of(stable, AUTHOR), IndexOp::Insert(index, u64::MAX));
         let insertions: Vec<_> = (0..=stable.len()).flat_map(insert).collect();
-        [None, Some(ListOp::Remove(1)), Some(ListOp::Push(u64::MAX - 1))]
+        [None, Some(IndexOp::Remove(1)), Some(IndexOp::Push(u64::MAX - 1))]
             .map(|load| misplaces(stable, load, &insertions))
     }
 

@@ -6,10 +6,11 @@ mod replicas;
 use arbitrary::{Result as Drawn, Unstructured};
 use quorate::clock::Epoch;
 use quorate::crdt::sync::{Cell, Changes, Message, Request};
-use quorate::crdt::{Crdt, Delta, ListOp, MapOp, Replica};
+use quorate::crdt::{Crdt, Delta, MapOp, Replica};
 use quorate::durable::Record;
 use quorate::id::NodeId;
 
+use crate::crdt::indexed::{IndexOp};
 use super::lists::Lists;
 use super::records::{self, Newer, Older};
 use super::{CrdtSpec, Op, Store, types, variants};
@@ -101,8 +102,8 @@ fn packed_lists(u: &mut Unstructured<'_>) -> Drawn<Delta<Lists>> {
     let mut replica = Replica::new(NodeId(1), Epoch(1));
     let mut state = Crdt::<Lists>::default();
     let mut group = Delta::default();
-    let removals = vec![ListOp::Remove(1); u.int_in_range(0..=40)?];
-    for op in (0..80).map(ListOp::Push).chain(removals).chain(u.arbitrary::<[_; 6]>()?) {
+    let removals = vec![IndexOp::Remove(1); u.int_in_range(0..=40)?];
+    for op in (0..80).map(IndexOp::Push).chain(removals).chain(u.arbitrary::<[_; 6]>()?) {
         group.join(&state.apply(&mut replica, MapOp::Update(0, op)).unwrap_or_default());
     }
     group.join(&state.compact(&mut replica, &state.clone()).unwrap_or_default());
@@ -120,7 +121,7 @@ fn accepts_insertions(mut state: Crdt<Lists>) -> bool {
         let mut expected: Vec<u8> = read(&state, key);
         let index = expected.len() / 2;
         expected.insert(index, 0);
-        state.apply(&mut replica, MapOp::Update(key, ListOp::Insert(index, 0))).is_err()
+        state.apply(&mut replica, MapOp::Update(key, IndexOp::Insert(index, 0))).is_err()
             || read(&state, key) == expected
     })
 }
@@ -164,4 +165,19 @@ fn spec(u: &mut Unstructured<'_>) -> Drawn<CrdtSpec> {
         config.max_log_entries = entries;
         config.max_unwritten = unwritten;
     }))
+}
+
+/// Generates only small indices, so that most operations are in range.
+impl<'a, T: Arbitrary<'a>> Arbitrary<'a> for IndexOp<T> {
+    fn arbitrary(u: &mut Unstructured<'a>) -> arbitrary::Result<Self> {
+        let (from, to) = (u.int_in_range(0..=3)?, u.int_in_range(0..=3)?);
+        Ok(match u.int_in_range(0..=9)? {
+            0 | 1 => Self::Push(u.arbitrary()?),
+            2 => Self::Splice { index: to, remove: from, values: u.arbitrary()? },
+            3 | 4 => Self::Insert(to, u.arbitrary()?),
+            5 => Self::Remove(from),
+            6 | 7 => Self::Move { from, to },
+            _ => Self::Made(u.arbitrary()?),
+        })
+    }
 }

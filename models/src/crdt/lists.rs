@@ -4,13 +4,14 @@
 
 use std::collections::BTreeMap;
 
-use quorate::crdt::{Crdt, Delta, List, ListOp, MapOp, OrMap};
+use quorate::crdt::{Crdt, Delta, MapOp, OrMap};
 use quorate_check::crdt::{Change, Origin, Replicated, Visible};
 
+use crate::crdt::indexed::{IndexedList, IndexOp};
 use super::types::replica_of;
 
 /// The list under check has the key 0. An item is the number of the change that inserted it.
-pub(super) type Lists = OrMap<u8, List<u8>>;
+pub(super) type Lists = OrMap<u8, IndexedList<u8>>;
 
 /// The length and the items, if the key exists.
 fn shown(state: &Crdt<Lists>) -> Option<(usize, Vec<u8>)> {
@@ -63,9 +64,9 @@ impl Replicated for Edits {
 
     fn apply(&self, Shown(state): &mut Shown, origin: Origin, edit: &Edit) -> Option<Self::Delta> {
         let op = match *edit {
-            Edit::Insert(index) => MapOp::Update(0, ListOp::Insert(index, number(origin.time))),
-            Edit::Remove(index) => MapOp::Update(0, ListOp::Remove(index)),
-            Edit::Move(from, to) => MapOp::Update(0, ListOp::Move { from, to }),
+            Edit::Insert(index) => MapOp::Update(0, IndexOp::Insert(index, number(origin.time))),
+            Edit::Remove(index) => MapOp::Update(0, IndexOp::Remove(index)),
+            Edit::Move(from, to) => MapOp::Update(0, IndexOp::Move { from, to }),
             Edit::RemoveList => MapOp::Remove(0),
         };
         state.apply(&mut replica_of(state, origin), op).ok().filter(|delta| !delta.is_empty())
@@ -76,7 +77,7 @@ impl Replicated for Edits {
     }
 
     fn merge(&self, Shown(state): &mut Shown, Shown(other): &Shown) -> bool {
-        state.merge(other);
+        state.merge(other).expect("no state is pruned");
         true
     }
 
@@ -211,9 +212,9 @@ pub(super) const fn list_runs() -> Runs {
 }
 
 impl Replicated for Runs {
-    type State = Crdt<List<Run>>;
+    type State = Crdt<IndexedList<Run>>;
     type Op = Typing;
-    type Delta = Delta<List<Run>>;
+    type Delta = Delta<IndexedList<Run>>;
     /// `Some((outer, inner))` if an item of the run `inner` lies inside the concurrent run `outer`, which is
     /// a violation.
     type View = Option<(u64, u64)>;
@@ -234,7 +235,7 @@ impl Replicated for Runs {
             Typing::Append => (runs.iter().rposition(is_open)? + 1, open?),
             Typing::Prepend => (runs.iter().position(is_open)?, open?),
         };
-        let insertion = ListOp::Insert(index, Run { len: runs.len() + 1, ..run });
+        let insertion = IndexOp::Insert(index, Run { len: runs.len() + 1, ..run });
         state.apply(&mut replica_of(state, origin), insertion).ok()
     }
 
@@ -273,22 +274,20 @@ fn misplaces(stable: &mut Crdt<Lists>) -> bool {
     let Ok(collection) = stable.collect(&mut replica_of(&before, COLLECTOR), before.seen()) else {
         return true;
     };
-    moves_an_insertion(&before, false, |author| _ = author.join(&collection))
+    moves_an_insertion(&before, |author| _ = author.join(&collection))
 }
 
 /// Inserts an item into a copy of `stable` at each index in turn, and then calls `collect` on the copy.
 /// Returns whether that ever changes the visible order.
 fn moves_an_insertion(
     stable: &Crdt<Lists>,
-    has_older_collectors: bool,
     collect: impl Fn(&mut Crdt<Lists>),
 ) -> bool {
     let len = shown(stable).map_or(0, |(len, _)| len);
     (0..=len).any(|index| {
         let mut author = stable.clone();
         let mut replica = replica_of(stable, AUTHOR);
-        replica.expect_older_collectors(has_older_collectors);
-        let insertion = author.apply(&mut replica, MapOp::Update(0, ListOp::Insert(index, u8::MAX)));
+        let insertion = author.apply(&mut replica, MapOp::Update(0, IndexOp::Insert(index, u8::MAX)));
         let expected = shown(&author);
         collect(&mut author);
         insertion.is_err() || shown(&author) != expected
@@ -302,9 +301,8 @@ impl Replicated for Collections {
     type State = Shown;
     type Op = Edit;
     type Delta = Delta<Lists>;
-    /// Whether each of three successive collections misplaces an item, and whether a collection by an older
-    /// release does.
-    type View = ([bool; 3], bool);
+    /// Whether each of three successive collections misplaces an item.
+    type View = [bool; 3];
 
     fn ops(&self) -> Vec<Edit> {
         self.0.ops()
@@ -320,13 +318,10 @@ impl Replicated for Collections {
 
     fn view(&self, Shown(state): &Shown) -> Self::View {
         let mut stable = state.clone();
-        let each = [(); 3].map(|()| misplaces(&mut stable));
-        // An older release removes in one step what these three collections have removed together. Simulate
-        // that by merging their result.
-        (each, moves_an_insertion(state, true, |author| _ = author.merge(&stable)))
+        [(); 3].map(|()| misplaces(&mut stable))
     }
 
     fn expected(&self, _: &Visible<'_, Edit>) -> Option<Self::View> {
-        Some(([false; 3], false))
+        Some([false; 3])
     }
 }

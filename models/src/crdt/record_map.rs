@@ -4,13 +4,11 @@
 use std::collections::BTreeSet;
 
 use quorate::clock::{CausalContext, Epoch};
-use quorate::crdt::{
-    Crdt, Delta, Document, DotStore, Fields, List, ListOp, MapOp, MvRegister, OrMap, RecordMap, RecordMapOp,
-    Replica,
-};
+use quorate::crdt::{Crdt, Delta, Document, DotStore, Fields, MapOp, MvRegister, OrMap, RecordMap, RecordMapOp, Replica};
 use quorate::id::NodeId;
 use quorate_check::crdt::{Change, Origin, Replicated, Visible};
 
+use crate::crdt::indexed::{IndexedList, IndexOp};
 use super::types::replica_of;
 
 #[derive(Clone, Debug, Default, PartialEq, Fields)]
@@ -18,7 +16,7 @@ pub(super) struct Card {
     /// Only the insertion writes this field.
     inserted_by: MvRegister<usize>,
     titles: OrMap<u8, MvRegister<usize>>,
-    steps: List<usize>,
+    steps: IndexedList<usize>,
 }
 
 type Cards = RecordMap<u8, Document<Card>>;
@@ -69,7 +67,7 @@ impl Replicated for WholeRecords {
         replica.set_wall_time((origin.time + 1) * 1000);
         let number = usize::try_from(origin.time).ok()?;
         let title = CardOp::Titles(MapOp::Update(0, number));
-        let step = CardOp::Steps(ListOp::Push(number));
+        let step = CardOp::Steps(IndexOp::Push(number));
         let delta = match edit {
             Edit::Insert => state
                 .apply(&mut replica, RecordMapOp::Insert(0, vec![CardOp::InsertedBy(number), title, step])),
@@ -85,7 +83,7 @@ impl Replicated for WholeRecords {
     }
 
     fn merge(&self, state: &mut Self::State, other: &Self::State) -> bool {
-        state.merge(other);
+        state.merge(other).expect("no state is pruned");
         true
     }
 

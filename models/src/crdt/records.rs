@@ -3,15 +3,13 @@
 //! must always encode to the same bytes.
 
 use arbitrary::Arbitrary;
-use quorate::crdt::{
-    AddWinsSet, Crdt, Delta, Document, DotStore, EnableWinsFlag, Fields, GCounter, List, ListOp, LwwMap,
-    MapOp, OrMap, SetOp,
-};
+use quorate::crdt::{AddWinsSet, Crdt, Delta, Document, DotStore, EnableWinsFlag, Fields, GCounter, LwwMap, MapOp, OrMap, SetOp};
 use quorate::wire;
 use quorate_check::crdt::{Origin, Replicated, Visible};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::crdt::indexed::{IndexedList, IndexOp};
 use super::types::replica_of;
 
 #[derive(Clone, Debug, Default, PartialEq, Fields)]
@@ -20,7 +18,7 @@ pub(super) struct Card {
     open: EnableWinsFlag,
     done: EnableWinsFlag,
     tags: AddWinsSet<u8>,
-    steps: List<u8>,
+    steps: IndexedList<u8>,
     votes: LwwMap<u8, GCounter>,
 }
 
@@ -105,7 +103,7 @@ impl Replicated for Records {
             Edit::OpenByOlder => return by_older(MapOp::Update(0, OlderCardOp::Open(true))),
             Edit::RemoveByOlder => return by_older(MapOp::Remove(0)),
             Edit::Fill => {
-                vec![CardOp::Done(true), CardOp::Tags(SetOp::Add(0)), CardOp::Steps(ListOp::Push(0))]
+                vec![CardOp::Done(true), CardOp::Tags(SetOp::Add(0)), CardOp::Steps(IndexOp::Push(0))]
             }
             Edit::Undone => vec![CardOp::Done(false)],
             Edit::Untag => vec![CardOp::Tags(SetOp::Remove(0))],
@@ -119,8 +117,8 @@ impl Replicated for Records {
     }
 
     fn merge(&self, state: &mut Self::State, other: &Self::State) -> bool {
-        state.0.merge(&other.0);
-        state.1.merge(&other.1);
+        state.0.merge(&other.0).expect("no state is pruned");
+        state.1.merge(&other.1).expect("no state is pruned");
         true
     }
 

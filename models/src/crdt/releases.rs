@@ -1,5 +1,4 @@
-//! Worlds for a rolling upgrade, in which one member runs an older release that cannot read short (hashed)
-//! digests.
+//! Worlds for a rolling upgrade, in which one member runs 0.1.4, which cannot read the shape of values.
 
 use quorate::crdt::DotStore;
 use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Incarnation, Message, Notice, Request, Timer};
@@ -17,10 +16,10 @@ use super::properties::{CONVERGES, DIGESTS_DECIDE};
 use super::spec::numbered;
 use super::{CrdtSpec, Op, Store};
 
-/// Converts a message to the form that a release without short digests sends and receives. Returns `None` if
+/// Converts a message to the form that 0.1.4 sends and receives. Returns `None` if
 /// that release has no such message.
 pub(super) fn in_older_form<S: DotStore>(message: Message<S>) -> Option<Message<S>> {
-    let older = (16..=19).map(Capabilities::bit).fold(Capabilities::NONE, Capabilities::union);
+    let older = [16, 17, 18, 19, 22, 27].map(Capabilities::bit).into_iter().fold(Capabilities::NONE, Capabilities::union);
     AntiEntropy::for_peer(message, older)
 }
 

@@ -3,12 +3,11 @@
 //! forward the values that it cannot decode.
 
 use arbitrary::Arbitrary;
-use quorate::crdt::{
-    AddWinsSet, Crdt, Delta, Document, Fields, List, ListOp, MapOp, MvRegister, OrMap, RecordMap, SetOp,
-};
+use quorate::crdt::{AddWinsSet, Crdt, Delta, Document, Fields, MapOp, MvRegister, OrMap, RecordMap, SetOp};
 use quorate_check::crdt::{Origin, Replicated, Visible};
 use serde::{Deserialize, Serialize};
 
+use crate::crdt::indexed::{IndexedList, IndexOp};
 use super::records::{change, encoded};
 
 macro_rules! release {
@@ -23,9 +22,9 @@ macro_rules! release {
         pub(super) struct $record {
             state: MvRegister<$state>,
             visited: AddWinsSet<$state>,
-            log: List<$state>,
+            log: IndexedList<$state>,
             /// Only the fuzzer writes this field.
-            notes: RecordMap<$state, List<$state>>,
+            notes: RecordMap<$state, IndexedList<$state>>,
         }
     };
 }
@@ -80,7 +79,7 @@ impl Replicated for Variants {
                 let ops = [
                     OlderTaskOp::State(open),
                     OlderTaskOp::Visited(SetOp::Add(open)),
-                    OlderTaskOp::Log(ListOp::Push(open)),
+                    OlderTaskOp::Log(IndexOp::Push(open)),
                 ];
                 by_older(ops.map(|op| MapOp::Update(0, op)).into())
             }
@@ -90,7 +89,7 @@ impl Replicated for Variants {
                 let ops = [
                     TaskOp::State(archived),
                     TaskOp::Visited(SetOp::Add(archived)),
-                    TaskOp::Log(ListOp::Push(archived)),
+                    TaskOp::Log(IndexOp::Push(archived)),
                 ];
                 change(newer, older, origin, ops.map(|op| MapOp::Update(0, op)).into())
             }
@@ -104,8 +103,8 @@ impl Replicated for Variants {
     }
 
     fn merge(&self, state: &mut Self::State, other: &Self::State) -> bool {
-        state.0.merge(&other.0);
-        state.1.merge(&other.1);
+        state.0.merge(&other.0).expect("no state is pruned");
+        state.1.merge(&other.1).expect("no state is pruned");
         true
     }
 

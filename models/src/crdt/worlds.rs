@@ -32,7 +32,7 @@ pub fn protocol() -> Protocol {
         .standard("short-pruning", "short digests confirm a pruning", short_pruning)
         .standard("mixed-releases", "one of three members lacks short digests", mixed_releases)
         .liveness("mismatch-settles", "a short digest matches none", mismatch_settles)
-        .liveness("older-member", "one of two members lacks short digests", older_member)
+        .liveness("older-member", "one of two members runs 0.1.4", older_member)
         .liveness("fan-out-detour", "the middle of a chain of three is cut off", fan_out_detour)
         .liveness("lagging-settles", "lost patches are sent again", lagging_settles)
         .liveness("settles", "lost messages and a crash", settles)

@@ -4,10 +4,12 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::clock::{Actor, DottedVersion, LamportClock, VectorClock};
-use quorate::crdt::{Crdt, List, ListFollower, ListOp, Replica};
+use quorate::crdt::{Crdt, ListFollower, Replica};
 use quorate::id::NodeId;
 use quorate_check::fuzz::{Outcome, one_of};
 use quorate_check::spec::ensure;
+
+use crate::crdt::indexed::{IndexedList, IndexOp};
 
 const NODES: usize = 3;
 
@@ -91,7 +93,7 @@ fn any_vector_clocks(bytes: &[u8]) -> Outcome {
 /// Two replicas edit a list. The splices of a follower must turn its previous view into the current list.
 fn follower(bytes: &[u8]) -> Outcome {
     let mut replicas = [0, 1].map(|node| Replica::resumed(actor(node), 0));
-    let mut lists = [Crdt::<List<u8>>::default(), Crdt::default()];
+    let mut lists = [Crdt::<IndexedList<u8>>::default(), Crdt::default()];
     let mut follower = ListFollower::default();
     let mut view = Vec::new();
     let mut reports = 0;
@@ -100,13 +102,13 @@ fn follower(bytes: &[u8]) -> Outcome {
         let len = lists[at].len();
         let [from, to] = [from, to].map(|index| usize::from(index) % len.max(1));
         let op = match act >> 1 & 7 {
-            0 | 1 => ListOp::Push(value),
-            2 | 3 => ListOp::Insert(from, value),
-            4 => ListOp::Remove(from),
-            5 | 6 => ListOp::Move { from, to },
+            0 | 1 => IndexOp::Push(value),
+            2 | 3 => IndexOp::Insert(from, value),
+            4 => IndexOp::Remove(from),
+            5 | 6 => IndexOp::Move { from, to },
             _ => {
                 let other = lists[1 - at].clone();
-                lists[at].merge(&other);
+                lists[at].merge(&other).expect("no state is pruned");
                 continue;
             }
         };

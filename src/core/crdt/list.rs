@@ -63,9 +63,9 @@ pub struct ItemId(pub(super) Dot);
 ///     let _ = here.apply(&mut ann, ListOp::Push(mine))?;
 ///     let _ = there.apply(&mut bob, ListOp::Push(theirs))?;
 /// }
-/// here.merge(&there);
+/// here.merge(&there)?;
 /// assert_eq!(here.iter().collect::<String>(), "teaJAM");
-/// # Ok::<(), quorate::crdt::Refusal>(())
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
 /// Values do not change. For items that do, list their keys in an [`OrMap`](super::OrMap), and

@@ -9,7 +9,6 @@ use super::{Error, Reply, Syncable};
 use crate::crdt::sync::{AntiEntropy, Changes, Notice};
 use crate::crdt::{Crdt, Refusal};
 use crate::driver::adapter::reply::Promise;
-use crate::driver::event_loop::drain::Ticket;
 use crate::driver::event_loop::node::Shared;
 use crate::driver::event_loop::stepper::Application;
 use crate::driver::runtime::{Callers, lock, print_problem};
@@ -95,10 +94,9 @@ impl Requests {
     /// Submits a request under a new id.
     pub(super) fn register(
         &self,
-        ticket: Ticket,
+        (promise, reply): (Promise<(), Error>, Reply),
         submit: impl FnOnce(RequestId) -> Result<(), Error>,
     ) -> Reply {
-        let (promise, reply) = Reply::reported(ticket, |error| !matches!(error, Error::Refused(_)));
         let inserted = lock(&self.0).insert(promise);
         match inserted {
             Ok(id) => submit(id).unwrap_or_else(|error| self.answer(id, Err(error))),

@@ -69,7 +69,7 @@ fn elements_survive_two_prunings_of_a_backup() {
 fn the_healthy_member_reports_dropped_counters() {
     let network = restored::<OrMap<u32, GCounter>>([32, 0, 40], |key| MapOp::Update(key, 1));
     let mut notices = network.peers[1].notices.iter();
-    assert!(notices.any(|notice| matches!(notice, Notice::Outdated { state } if state.get(&0).is_some())));
+    assert!(notices.any(|notice| matches!(notice, Notice::Outdated { state, .. } if state.get(&0).is_some())));
 }
 
 const fn prune_often(config: &mut Config) {
@@ -95,7 +95,7 @@ enum Fate {
 fn fate(mut network: Tags, element: u32) -> Fate {
     network.settle();
     let report = network.peers.iter().flat_map(|peer| &peer.notices).find_map(|notice| match notice {
-        Notice::Outdated { state } => Some(state.contains(&element)),
+        Notice::Outdated { state, .. } => Some(state.contains(&element)),
         _ => None,
     });
     match (network.peers[0].machine.state().contains(&element), report) {

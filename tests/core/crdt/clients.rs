@@ -96,7 +96,7 @@ impl Group {
             self.restore(SERVER);
         }
         if draw(6) > 0 {
-            self.states[client].join_patch(&for_client);
+            self.states[client].join_patch(&for_client).unwrap();
         }
         if draw(6) == 0 {
             return;
@@ -104,7 +104,7 @@ impl Group {
         self.ignored += usize::from(!for_server.follows(&self.states[SERVER]));
         for node in [SERVER, draw(NODES)] {
             let before = self.states[node].clone();
-            self.states[node].join_patch(&for_server);
+            self.states[node].join_patch(&for_server).unwrap();
             if !for_server.follows(&before) {
                 assert!(self.states[node] == before, "a patch that does not follow changes nothing");
                 return;
@@ -159,9 +159,9 @@ fn follows_distinguishes_an_ignored_patch_from_a_known_one() {
     let patch = patch_for(&server, &client);
 
     let mut restored = State::default();
-    assert!(!patch.follows(&restored) && !restored.join_patch(&patch));
-    assert!(patch.follows(&server) && server.join_patch(&patch));
-    assert!(patch.follows(&server) && !server.join_patch(&patch));
+    assert!(!patch.follows(&restored) && restored.join_patch(&patch).is_err());
+    assert!(patch.follows(&server) && server.join_patch(&patch).unwrap());
+    assert!(patch.follows(&server) && !server.join_patch(&patch).unwrap());
 }
 
 /// The guide states these sizes.

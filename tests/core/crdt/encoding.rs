@@ -148,7 +148,7 @@ fn ten_differences_among_many_elements_take_few_bytes() {
     let digests = [&old, &new]
         .map(|state| size(&|bytes| quorate::wire::encode(state.seen(), usize::MAX, bytes).unwrap()));
     let total = size(&encode) + digests.iter().sum::<usize>();
-    assert!(old.join_patch(&patch) && old == new);
+    assert!(old.join_patch(&patch).unwrap() && old == new);
     assert!(total < 512, "{total} bytes");
 }
 

@@ -1,10 +1,10 @@
 //! A replica that adopts a pruning reports the changes that are lost, and no others.
 
-use quorate::crdt::sync::{Cell, EpochEnds, Notice, Request};
+use quorate::crdt::sync::{Notice, Request};
 use quorate::crdt::{DotStore, GCounter, List, ListOp};
 use quorate::durable::{Image, Record};
 use quorate::id::{CellId, NodeId};
-use quorate::machine::{Capabilities, Input};
+use quorate::machine::Input;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{from_value, json};
@@ -22,11 +22,6 @@ impl<S: DotStore + Serialize + DeserializeOwned> Store for S {}
 
 fn group<S: Store>(max_bytes: usize) -> Network<S> {
     Network::configured(3, max_bytes, |config| config.prune_after_epochs = 2)
-}
-
-/// The capabilities of release 0423ce6b.
-fn without_ends() -> Capabilities {
-    (16..=19).map(Capabilities::bit).fold(Capabilities::NONE, Capabilities::union)
 }
 
 fn pass_time<S: Store>(network: &mut Network<S>) {
@@ -139,40 +134,65 @@ fn a_backup_that_was_in_sync_reports_nothing() {
 }
 
 #[test]
-fn without_ends_only_the_next_pruning_is_trusted() {
+fn a_crash_that_loses_the_ends_hides_no_loss() {
     for max_bytes in MAX_BYTES {
-        let mut network = with_a_stranded_change(max_bytes, true);
-        prune(&mut network, 1, || 1);
-        network.peers[0].capabilities = without_ends();
-        prune(&mut network, 3, || 1);
-        assert_eq!(network.peers[0].disk.get(ENDS), Some(&Cell::Ends(EpochEnds::default())));
-        reunite(&mut network);
-        assert_eq!(reporters(&network), [ABSENT]);
+        for prunings in [1, 3] {
+            let mut network = with_a_stranded_change(max_bytes, true);
+            prune(&mut network, prunings, || 1);
+            network.lose_ends(0);
+            reunite(&mut network);
+            assert_eq!(reporters(&network), [ABSENT]);
+        }
+    }
+}
+
+/// The numbers of the lost states that a restart reports, each of which must have the stranded change.
+fn reported_after_restart(network: &mut Network<GCounter>) -> Vec<u64> {
+    network.peers[ABSENT].notices.clear();
+    network.restart(ABSENT);
+    let reports = network.peers[ABSENT].notices.iter().filter_map(|notice| match notice {
+        Notice::Outdated { state, number } => Some((state.value(), *number)),
+        _ => None,
+    });
+    reports.inspect(|(value, _)| assert!(*value >= 100)).map(|(_, number)| number).collect()
+}
+
+#[test]
+fn a_lost_state_is_reported_until_it_is_dismissed() {
+    let mut network = with_a_stranded_change(usize::MAX, true);
+    prune(&mut network, 1, || 1);
+    reunite(&mut network);
+    assert_eq!(reported_after_restart(&mut network), [1]);
+    assert_eq!(reported_after_restart(&mut network), [1]);
+    network.step(ABSENT, Input::Request(Request::Dismiss { id: ID, number: 1 }));
+    assert!(reported_after_restart(&mut network).is_empty());
+}
+
+#[test]
+fn a_crash_at_any_record_of_a_pruning_keeps_the_change() {
+    let mut network = with_a_stranded_change(usize::MAX, true);
+    prune(&mut network, 1, || 1);
+    network.peers[ABSENT].is_cut_off = false;
+    network.restart(ABSENT);
+    network.peers[ABSENT].is_disk_hung = true;
+    pass_time(&mut network);
+    assert!(network.peers[ABSENT].machine.state().value() < 100, "the pruning waits for the disk");
+    for records in 0..12 {
+        let mut network = network.clone();
+        network.write(ABSENT, records);
+        network.peers[ABSENT].is_disk_hung = false;
+        let is_reported = !reported_after_restart(&mut network).is_empty();
+        assert!(is_reported || network.peers[ABSENT].machine.state().value() >= 100, "{records} records");
+        pass_time(&mut network);
+        assert_eq!(reported_after_restart(&mut network), [1], "{records} records");
     }
 }
 
 #[test]
-fn without_ends_a_backup_distrusts_its_own_pruning() {
-    let mut network = group::<GCounter>(usize::MAX);
-    network.peers[AUTHOR].capabilities = without_ends();
-    begin_a_second_epoch(&mut network);
-    let mut backup = network.peers[AUTHOR].disk.clone();
-    network.settle();
-    network.change(AUTHOR, 100);
-    network.queue.clear();
-    std::mem::swap(&mut backup, &mut network.peers[AUTHOR].disk);
-    prune(&mut network, 1, || 1);
-    network.peers[AUTHOR].disk = backup;
-    network.restart(AUTHOR);
-    network.settle();
-    assert_eq!(reporters(&network), [AUTHOR]);
-}
-
-#[test]
-fn a_long_list_is_packed_with_and_without_ends() {
+fn a_long_list_is_packed_with_its_ends() {
     for max_bytes in [1200, usize::MAX] {
         let mut network = group::<List<u8>>(max_bytes);
-        network.peers[0].capabilities = without_ends();
+        network.peers[0].is_old = true;
         let ops = vec![ListOp::Push(1); 1000];
         network.step(0, Input::Request(Request::ChangeAll { id: ID, wall_ms: 0, ops }));
         network.settle();
@@ -180,7 +200,7 @@ fn a_long_list_is_packed_with_and_without_ends() {
         prune(&mut network, 1, || ListOp::Push(2));
         assert!(network.delivered_bytes < 15_000, "{} bytes", network.delivered_bytes);
         let ends = |node: usize| network.peers[node].disk.get(ENDS);
-        assert!(ends(ABSENT) == ends(AUTHOR) && ends(0) != ends(AUTHOR));
+        assert!(ends(ABSENT) == ends(AUTHOR) && ends(0) == ends(AUTHOR));
     }
 }
 
@@ -192,7 +212,7 @@ fn edit_ends(network: &mut Network<GCounter>, node: usize, field: &str, value: s
     disk.apply(Record::Put { cell: ENDS, value: from_value(cell).unwrap() }).unwrap();
 }
 
-/// An older release can adopt a pruning, and leaves the cell as it is.
+/// A crash can keep a pruning, and leave the cell as it was.
 #[test]
 fn the_ends_of_another_pruning_prove_nothing() {
     let mut network = with_a_stranded_change(usize::MAX, false);

@@ -248,7 +248,7 @@ fn an_outdated_backup_reports_what_it_drops() {
     let mut group = restored(8);
     group.assert_heals_to(&[(0, 1008)]);
     group.0.expect_notice(A, |notice| {
-        matches!(notice, Notice::Outdated { state } if state.get(&0).map(GCounter::value) == Some(1100))
+        matches!(notice, Notice::Outdated { state, .. } if state.get(&0).map(GCounter::value) == Some(1100))
     });
 }
 
@@ -355,7 +355,7 @@ fn assert_invisible<S: DotStore<Op: Clone> + Debug, V: PartialEq + Debug>(
         let delta =
             here.collect(&mut Replica::new(NodeId(9), Epoch(0)), history.state(stable).seen()).unwrap();
         assert_eq!(view(&here), view(&history.state(events)));
-        here.merge(&twin);
+        here.merge(&twin).unwrap();
         there.join(&delta);
         assert_eq!((&here, view(&here)), (&there, view(&twin)));
     }

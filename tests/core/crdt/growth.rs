@@ -50,10 +50,10 @@ fn overwritten_values_take_bounded_memory() {
 fn a_start_bounds_the_deltas_of_a_long_log() {
     let mut network = Network::<LwwRegister<String>>::new(1, usize::MAX);
     // Without a codec, nothing limits the bytes of the log.
-    network.peers[0].is_old = true;
+    network.peers[0].has_codec = false;
     (0..60).for_each(|_| network.change(0, "x".repeat(250_000)));
     assert!(megabytes(&network.peers[0].machine) >= 15);
-    network.peers[0].is_old = false;
+    network.peers[0].has_codec = true;
     network.restart(0);
     assert!(megabytes(&network.peers[0].machine) < 10);
 }

@@ -105,7 +105,7 @@ impl<S: DotStore<Op: Clone> + Debug> History<S> {
             }
             for (others, other) in (0..).zip(&states) {
                 let mut merged = state.clone();
-                merged.merge(other);
+                merged.merge(other).unwrap();
                 assert_eq!(merged, states[(events | others) as usize], "{events:b} and {others:b}");
             }
             let mut group = Delta::default();

@@ -5,14 +5,15 @@
 mod group;
 
 use quorate::crdt::sync::Request;
-use quorate::crdt::{Crdt, List, ListOp, MapOp, OrMap};
+use quorate::crdt::{Crdt, MapOp, OrMap};
 use quorate::machine::Input;
 
+use crate::indexed::{self, IndexedList, IndexOp};
 use crate::lists::{dice, entries, replicas};
 use crate::network::{ID, Network};
 use group::{Group, Step, TRAIL};
 
-type Numbers = Crdt<List<usize>>;
+type Numbers = Crdt<IndexedList<usize>>;
 
 #[test]
 fn the_place_behind_a_seal_remains_under_load() {
@@ -38,19 +39,19 @@ fn a_seal_does_not_move_the_top_of_a_bridge() {
 #[test]
 fn a_bridge_lets_no_run_into_a_concurrent_one() {
     let [mut bob, mut ann, mut collector] = replicas();
-    let mut list = Crdt::<List<char>>::default();
-    let trail = [ListOp::Insert(0, '.'), ListOp::Remove(1)].into_iter().cycle().take(2 * TRAIL);
-    let _ = list.apply_all(&mut collector, [ListOp::Push('.')].into_iter().chain(trail)).unwrap();
+    let mut list = Crdt::<IndexedList<char>>::default();
+    let trail = [IndexOp::Insert(0, '.'), IndexOp::Remove(1)].into_iter().cycle().take(2 * TRAIL);
+    let _ = list.apply_all(&mut collector, [IndexOp::Push('.')].into_iter().chain(trail)).unwrap();
     let mut at_ann = list.clone();
     let mut at_bob = list.clone();
     let compaction = list.compact(&mut collector, &list.clone()).unwrap();
     assert_eq!(entries(&*list), 4, "the top, the bridge, and the item with its place");
 
-    let _ = at_bob.apply_all(&mut bob, "MAJ".chars().map(|letter| ListOp::Insert(0, letter))).unwrap();
-    let _ = at_ann.apply(&mut ann, ListOp::Insert(0, 'a')).unwrap();
+    let _ = at_bob.apply_all(&mut bob, "MAJ".chars().map(|letter| IndexOp::Insert(0, letter))).unwrap();
+    let _ = at_ann.apply(&mut ann, IndexOp::Insert(0, 'a')).unwrap();
     at_ann.join(&compaction);
-    let _ = at_ann.apply_all(&mut ann, "et".chars().map(|letter| ListOp::Insert(0, letter))).unwrap();
-    at_ann.merge(&at_bob);
+    let _ = at_ann.apply_all(&mut ann, "et".chars().map(|letter| IndexOp::Insert(0, letter))).unwrap();
+    at_ann.merge(&at_bob).unwrap();
     assert_eq!(String::from_iter(at_ann.iter()), "JAMtea.");
 }
 
@@ -58,27 +59,26 @@ fn a_bridge_lets_no_run_into_a_concurrent_one() {
 fn a_collection_frees_the_trail_of_moves_to_the_top() {
     let [mut ann] = replicas();
     let mut list = Numbers::default();
-    let _ = list.apply_all(&mut ann, (0..10).map(ListOp::Push)).unwrap();
-    let _ = list.apply_all(&mut ann, (0..1000).map(|_| ListOp::Move { from: 9, to: 0 })).unwrap();
+    let _ = list.apply_all(&mut ann, (0..10).map(IndexOp::Push)).unwrap();
+    let _ = list.apply_all(&mut ann, (0..1000).map(|_| IndexOp::Move { from: 9, to: 0 })).unwrap();
     let _ = list.collect(&mut ann, &list.seen().clone()).unwrap();
     assert!(list.iter().copied().eq(0..10));
     assert_eq!(entries(&*list), 20);
 }
 
-type Notes = Network<OrMap<usize, List<usize>>>;
-type Edit = MapOp<usize, ListOp<usize>>;
+type Notes = Network<OrMap<usize, IndexedList<usize>>>;
+type Edit = MapOp<usize, IndexOp<usize>>;
 
 /// Three replicas with ten items under the key 0.
-fn notes(old: Option<usize>) -> Notes {
+fn notes() -> Notes {
     let mut network = Notes::configured(3, usize::MAX, |config| config.collect_after_events = 64);
-    old.into_iter().for_each(|node| network.peers[node].is_old = true);
     change_all(&mut network, 0, pushes(0, 10));
     network.settle();
     network
 }
 
 fn pushes(key: usize, count: usize) -> Vec<Edit> {
-    (0..count).map(|value| MapOp::Update(key, ListOp::Push(value))).collect()
+    (0..count).map(|value| MapOp::Update(key, IndexOp::Push(value))).collect()
 }
 
 fn change_all(network: &mut Notes, node: usize, ops: Vec<Edit>) {
@@ -108,35 +108,35 @@ fn under_load(network: &mut Notes, mut change: impl FnMut(usize) -> Vec<Edit>) -
 
 /// The first item remains, and only one node removes, so the length stays the same.
 fn queue(number: usize) -> Vec<Edit> {
-    let removals = vec![ListOp::Remove(1); if number % 3 == 2 { 3 } else { 0 }];
-    removals.into_iter().chain([ListOp::Push(number)]).map(|op| MapOp::Update(0, op)).collect()
+    let removals = vec![IndexOp::Remove(1); if number % 3 == 2 { 3 } else { 0 }];
+    removals.into_iter().chain([IndexOp::Push(number)]).map(|op| MapOp::Update(0, op)).collect()
 }
 
 #[test]
 fn a_queue_stays_small_under_load() {
-    let most = under_load(&mut notes(None), queue);
+    let most = under_load(&mut notes(), queue);
     assert!(most < 250, "{most} entries");
 }
 
 #[test]
 fn ten_moved_items_stay_small_under_load() {
     let mut draw = dice(1);
-    let most = under_load(&mut notes(None), |_| {
+    let most = under_load(&mut notes(), |_| {
         let from = draw(9);
-        vec![MapOp::Update(0, ListOp::Move { from, to: (from + 1 + draw(8)) % 9 })]
+        vec![MapOp::Update(0, IndexOp::Move { from, to: (from + 1 + draw(8)) % 9 })]
     });
     assert!(most < 300, "{most} entries");
 }
 
 #[test]
 fn removed_lists_are_collected_under_load() {
-    let most = under_load(&mut notes(Some(2)), |key| [pushes(key, 5), vec![MapOp::Remove(key)]].concat());
+    let most = under_load(&mut notes(), |key| [pushes(key, 5), vec![MapOp::Remove(key)]].concat());
     assert!(most < 300, "{most} entries");
 }
 
 #[test]
 fn one_removal_of_a_long_list_is_collected_at_rest() {
-    let mut network = notes(None);
+    let mut network = notes();
     change_all(&mut network, 1, pushes(0, 100));
     network.settle();
     network.change(1, MapOp::Remove(0));
@@ -145,13 +145,12 @@ fn one_removal_of_a_long_list_is_collected_at_rest() {
 }
 
 #[test]
-fn bridges_wait_for_the_last_older_member() {
-    let mut network = notes(Some(2));
-    change_all(&mut network, 0, (0..300).flat_map(queue).collect());
+fn a_group_at_rest_removes_its_sealed_tombstones() {
+    let mut network = Notes::configured(3, usize::MAX, |config| config.collect_after_events = 100);
+    network.change(0, MapOp::Update(0, IndexOp::Push(0)));
+    let corrections = (0..50).flat_map(|_| [IndexOp::Push(1), IndexOp::Remove(1)]);
+    let ops = corrections.map(|op| MapOp::Update(0, op)).collect();
+    network.step(0, Input::Request(Request::ChangeAll { id: ID, wall_ms: 0, ops }));
     network.settle();
-    assert!(size(&network) > 300);
-    network.peers[2].is_old = false;
-    network.restart(2);
-    network.settle();
-    assert!(size(&network) < 30);
+    assert_eq!(entries(&**network.peers[1].machine.state()), 2);
 }

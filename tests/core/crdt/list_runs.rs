@@ -1,17 +1,18 @@
 //! Lists as runs: their packed form, short patches, and reports with indices.
 
 use quorate::crdt::sync::Request;
-use quorate::crdt::{Crdt, Delta, List, ListFollower, ListOp, Replica};
+use quorate::crdt::{Crdt, Delta, ListFollower, Replica};
 use quorate::machine::Input;
 use quorate::wire;
 
+use crate::indexed::{IndexedList, IndexOp};
 use crate::lists::{dice, replicas};
 use crate::network::{ID, Network, encoded};
 
-type Text = Crdt<List<char>>;
+type Text = Crdt<IndexedList<char>>;
 
-fn typing(at: usize, count: usize) -> impl Iterator<Item = ListOp<char>> {
-    (at..at + count).zip(('a'..='z').cycle()).map(|(index, letter)| ListOp::Insert(index, letter))
+fn typing(at: usize, count: usize) -> impl Iterator<Item = IndexOp<char>> {
+    (at..at + count).zip(('a'..='z').cycle()).map(|(index, letter)| IndexOp::Insert(index, letter))
 }
 
 #[test]
@@ -19,18 +20,18 @@ fn a_removed_range_and_later_patches_are_short() {
     let [mut ann] = replicas();
     let mut text = Text::default();
     let _ = text.apply_all(&mut ann, typing(0, 12_000)).unwrap();
-    let removal = text.apply_all(&mut ann, vec![ListOp::Remove(0); 10_000]).unwrap();
+    let removal = text.apply_all(&mut ann, vec![IndexOp::Remove(0); 10_000]).unwrap();
     assert!(encoded(&removal.packed()).len() < 400);
 
     let behind = text.clone();
-    let _ = text.apply_all(&mut ann, [ListOp::Remove(7), ListOp::Push('!')]).unwrap();
+    let _ = text.apply_all(&mut ann, [IndexOp::Remove(7), IndexOp::Push('!')]).unwrap();
     let saved = text.save().unwrap();
     assert!(saved.len() < 5000);
     let after_load = Text::from_saved(&saved).unwrap().patch(behind.seen()).packed();
     for (patch, limit) in [(text.patch(behind.seen()), 60), (after_load, 400)] {
         let bytes = encoded(&patch);
         let mut other = behind.clone();
-        assert!(other.join_patch(&wire::decode(&bytes).unwrap()) && other == text);
+        assert!(other.join_patch(&wire::decode(&bytes).unwrap()).unwrap() && other == text);
         assert!(bytes.len() < limit, "{} bytes", bytes.len());
     }
 }
@@ -41,7 +42,7 @@ fn corrected(author: &mut Replica) -> Text {
     let mut text = Text::default();
     let _ = text.apply_all(author, typing(0, 8000)).unwrap();
     for _ in 0..1000 {
-        let _ = text.apply(author, ListOp::Remove(draw(text.len()))).unwrap();
+        let _ = text.apply(author, IndexOp::Remove(draw(text.len()))).unwrap();
     }
     text
 }
@@ -54,14 +55,14 @@ fn a_patch_for_one_edit_is_short_after_a_load() {
     let mut history = Vec::new();
     for index in 0..100 {
         history.push(text.clone());
-        let _ = text.apply_all(&mut ann, [ListOp::Remove(index), ListOp::Insert(index, '!')]).unwrap();
+        let _ = text.apply_all(&mut ann, [IndexOp::Remove(index), IndexOp::Insert(index, '!')]).unwrap();
     }
     for _ in 0..2 {
         text = Text::from_saved(&text.save().unwrap()).unwrap();
         let mut sizes = Vec::new();
         for mut behind in history.iter().rev().step_by(3).cloned() {
             let bytes = encoded(&text.patch(behind.seen()).packed());
-            assert!(behind.join_patch(&wire::decode(&bytes).unwrap()) && behind == text);
+            assert!(behind.join_patch(&wire::decode(&bytes).unwrap()).unwrap() && behind == text);
             sizes.push(bytes.len());
         }
         assert!(sizes[0] < 100 && sizes[1] < 150, "{sizes:?}");
@@ -75,7 +76,7 @@ fn a_save_omits_the_oldest_changes() {
     let behind = text.clone();
     // Each round saves one more change, so an old one must make room.
     for _ in 0..4 {
-        let _ = text.apply(&mut ann, ListOp::Remove(0)).unwrap();
+        let _ = text.apply(&mut ann, IndexOp::Remove(0)).unwrap();
         text = Text::from_saved(&text.save().unwrap()).unwrap();
     }
     let bytes = encoded(&text.patch(behind.seen()).packed()).len();
@@ -106,7 +107,7 @@ fn a_report_names_only_what_has_changed() {
     let _ = text.apply_all(&mut ann, typing(0, 500)).unwrap();
     assert_eq!(follower.follow(&text).len(), 1);
 
-    let ops = [ListOp::Remove(400), ListOp::Insert(400, '!'), ListOp::Move { from: 104, to: 300 }];
+    let ops = [IndexOp::Remove(400), IndexOp::Insert(400, '!'), IndexOp::Move { from: 104, to: 300 }];
     let _ = text.apply_all(&mut ann, ops).unwrap();
     let splices: Vec<_> =
         follower.follow(&text).into_iter().map(|splice| (splice.range, splice.values)).collect();
@@ -116,12 +117,12 @@ fn a_report_names_only_what_has_changed() {
 
 #[test]
 fn follows_notices_a_missing_neighbour_or_item() {
-    for op in [ListOp::Insert(2, 'b'), ListOp::Move { from: 1, to: 0 }] {
+    for op in [IndexOp::Insert(2, 'b'), IndexOp::Move { from: 1, to: 0 }] {
         let [mut ann, mut bob] = replicas();
         let mut text = Text::default();
         let _ = text.apply_all(&mut ann, typing(0, 2)).unwrap();
         let mut reader = text.clone();
-        let late = text.apply(&mut ann, ListOp::Insert(1, 'a')).unwrap();
+        let late = text.apply(&mut ann, IndexOp::Insert(1, 'a')).unwrap();
         let early = text.apply(&mut bob, op).unwrap();
         assert!(late.follows(&reader) && !early.follows(&reader));
         reader.join(&late);
@@ -132,13 +133,13 @@ fn follows_notices_a_missing_neighbour_or_item() {
 #[test]
 fn damaged_runs_are_rejected_or_read_canonically() {
     let [mut ann] = replicas();
-    let ops = typing(0, 70).chain([ListOp::Remove(3), ListOp::Move { from: 9, to: 1 }]);
+    let ops = typing(0, 70).chain([IndexOp::Remove(3), IndexOp::Move { from: 9, to: 1 }]);
     let bytes = encoded(&Text::default().apply_all(&mut ann, ops).unwrap().packed());
     let huge = &encoded(&(1u64 << 60))[1..];
     for at in 1..bytes.len() {
         for damage in [&[0], &[1], &[63], &[64], huge] {
             let damaged = [&bytes[..at], damage, &bytes[at + 1..]].concat();
-            let Ok(delta) = wire::decode::<Delta<List<char>>>(&damaged) else { continue };
+            let Ok(delta) = wire::decode::<Delta<IndexedList<char>>>(&damaged) else { continue };
             let mut text = Text::default();
             text.join(&delta);
             assert!(text.len() <= 70 && text.iter().count() == text.len());
@@ -163,7 +164,7 @@ fn an_unknown_field_is_packed_too() {
 
     #[derive(Clone, Debug, Default, PartialEq, Fields)]
     struct Note {
-        text: List<char>,
+        text: IndexedList<char>,
     }
     #[derive(Clone, Debug, Default, PartialEq, Fields)]
     struct Other {
@@ -172,7 +173,7 @@ fn an_unknown_field_is_packed_too() {
 
     let [mut ann] = replicas();
     let mut note = Crdt::<Document<Note>>::default();
-    let ops = typing(0, 500).chain([ListOp::Push('é')]).chain(typing(7, 500));
+    let ops = typing(0, 500).chain([IndexOp::Push('é')]).chain(typing(7, 500));
     let bytes = encoded(&note.apply_all(&mut ann, ops.map(NoteOp::Text)).unwrap().packed());
     let forwarded: Delta<Document<Other>> = wire::decode(&bytes).unwrap();
     assert_eq!(encoded(&forwarded.unpacked().packed()), bytes);
@@ -183,18 +184,18 @@ fn an_unknown_field_is_packed_too() {
 }
 
 #[test]
-fn anti_entropy_packs_for_disks_and_capable_peers() {
+fn anti_entropy_packs_for_disks_and_peers() {
     for (max_bytes, is_old) in [(usize::MAX, false), (2000, false), (usize::MAX, true)] {
         let mut network =
-            Network::<List<char>>::configured(2, max_bytes, |config| config.max_log_entries = 1);
+            Network::<IndexedList<char>>::configured(2, max_bytes, |config| config.max_log_entries = 1);
         network.peers[1].is_old = is_old;
-        network.change(0, ListOp::Push('a'));
+        network.change(0, IndexOp::Push('a'));
         network.step(
             0,
             Input::Request(Request::ChangeAll { id: ID, wall_ms: 0, ops: typing(0, 2000).collect() }),
         );
         network.settle();
-        assert_eq!(network.delivered_bytes > 6000, is_old, "{} bytes", network.delivered_bytes);
+        assert!(network.delivered_bytes < 6000, "{} bytes", network.delivered_bytes);
         assert!(encoded(&network.peers[0].disk).len() < 9000);
 
         network.restart(0);

@@ -3,14 +3,15 @@
 use std::ops::Range;
 
 use proptest::prelude::*;
-use quorate::crdt::{Crdt, Delta, List, ListOp, Refusal, Replica};
+use quorate::crdt::{Crdt, Delta, Refusal, Replica};
 use quorate::wire;
 
+use crate::indexed::{IndexedList, IndexOp};
 use crate::lists::replicas;
 use crate::network::encoded;
 
-type Numbers = Crdt<List<usize>>;
-type Ops = Vec<ListOp<usize>>;
+type Numbers = Crdt<IndexedList<usize>>;
+type Ops = Vec<IndexOp<usize>>;
 
 const NODES: usize = 3;
 
@@ -28,7 +29,6 @@ enum Step {
     Merge(usize),
     Compact,
     Load,
-    ExpectOlderCollectors(bool),
 }
 
 fn steps() -> impl Strategy<Value = Vec<(usize, Step)>> {
@@ -42,25 +42,24 @@ fn steps() -> impl Strategy<Value = Vec<(usize, Step)>> {
         2 => (0..NODES).prop_map(Step::Merge),
         1 => Just(Step::Compact),
         1 => Just(Step::Load),
-        1 => any::<bool>().prop_map(Step::ExpectOlderCollectors),
     ];
     prop::collection::vec((0..NODES, step), 10..40)
 }
 
 fn as_splice(index: usize, remove: usize, values: Vec<usize>) -> Ops {
-    vec![ListOp::Splice { index, remove, values }]
+    vec![IndexOp::Splice { index, remove, values }]
 }
 
 fn as_single_operations(index: usize, remove: usize, values: Vec<usize>) -> Ops {
-    let insertions = (index..).zip(values).map(|(index, value)| ListOp::Insert(index, value));
-    vec![ListOp::Remove(index); remove].into_iter().chain(insertions).collect()
+    let insertions = (index..).zip(values).map(|(index, value)| IndexOp::Insert(index, value));
+    vec![IndexOp::Remove(index); remove].into_iter().chain(insertions).collect()
 }
 
 struct Editors {
     express: fn(usize, usize, Vec<usize>) -> Ops,
     lists: [Numbers; NODES],
     authors: [Replica; NODES],
-    deltas: Vec<Delta<List<usize>>>,
+    deltas: Vec<Delta<IndexedList<usize>>>,
 }
 
 impl Editors {
@@ -75,20 +74,19 @@ impl Editors {
             Step::Edit { ref splices, is_refused } => self.edit(at, splices, is_refused),
             Step::Move(from, to) => {
                 let len = list.len().max(1);
-                self.deltas.extend(list.apply(author, ListOp::Move { from: from % len, to: to % len }));
+                self.deltas.extend(list.apply(author, IndexOp::Move { from: from % len, to: to % len }));
             }
             Step::Join(choice) => {
                 let bytes = encoded(&self.deltas[choice % self.deltas.len()].packed());
                 list.join(&wire::decode(&bytes).unwrap());
             }
-            Step::Merge(from) => _ = self.lists[at].merge(&self.lists[from].clone()),
+            Step::Merge(from) => _ = self.lists[at].merge(&self.lists[from].clone()).unwrap(),
             Step::Compact => self.deltas.push(list.compact(author, &list.clone()).unwrap()),
             Step::Load => {
                 let loaded = Numbers::from_saved(&list.save().unwrap()).unwrap();
                 assert!(loaded.iter().eq(list.iter()) && loaded.len() == list.len());
                 *list = loaded;
             }
-            Step::ExpectOlderCollectors(are_older) => author.expect_older_collectors(are_older),
         }
     }
 
@@ -107,7 +105,7 @@ impl Editors {
             ops.extend((self.express)(index, remove, values));
         }
         if is_refused {
-            ops.push(ListOp::Remove(usize::MAX));
+            ops.push(IndexOp::Remove(usize::MAX));
             expected = before;
         }
         let result =
@@ -147,7 +145,7 @@ proptest! {
             reader.join(left);
         }
         let mut merged = Numbers::default();
-        single.lists.iter().for_each(|list| _ = merged.merge(list));
+        single.lists.iter().for_each(|list| _ = merged.merge(list).unwrap());
         assert!(reader == merged && reader.iter().eq(merged.iter()));
     }
 }
@@ -161,7 +159,7 @@ fn a_splice_beyond_the_end_changes_nothing() {
     for (index, remove) in [(2, 2), (4, 0), (1, usize::MAX), (usize::MAX, 1)] {
         for values in [vec![], vec![9]] {
             assert_eq!(
-                list.apply(&mut ann, ListOp::Splice { index, remove, values }),
+                list.apply(&mut ann, IndexOp::Splice { index, remove, values }),
                 Err(Refusal::OutOfRange)
             );
         }
@@ -176,11 +174,11 @@ fn a_splice_adopts_a_place_that_awaits_its_dot() {
     let [mut ann, mut bob] = replicas();
     let mut fork = Numbers::default();
     let _ = fork.apply_all(&mut ann, as_splice(0, 0, vec![0; 9])).unwrap();
-    let early = fork.apply(&mut bob, ListOp::Insert(4, 99)).unwrap();
+    let early = fork.apply(&mut bob, IndexOp::Insert(4, 99)).unwrap();
     let [spliced, single] = [as_splice, as_single_operations].map(|express| {
         let [mut twin] = replicas();
         let mut list = Numbers::default();
-        let _ = list.apply(&mut twin, ListOp::Push(0)).unwrap();
+        let _ = list.apply(&mut twin, IndexOp::Push(0)).unwrap();
         list.join(&early);
         let _ = list.apply_all(&mut twin, express(1, 0, (1..9).collect())).unwrap();
         list
@@ -189,10 +187,10 @@ fn a_splice_adopts_a_place_that_awaits_its_dot() {
 }
 
 /// Ann prepares a splice of `abcd`, and applies it after Bob's operation has arrived.
-fn splice_after(range: Range<usize>, values: &str, from_bob: ListOp<char>) -> String {
+fn splice_after(range: Range<usize>, values: &str, from_bob: IndexOp<char>) -> String {
     let [mut ann, mut bob] = replicas();
-    let mut text = Crdt::<List<char>>::default();
-    let _ = text.apply_all(&mut ann, "abcd".chars().map(ListOp::Push)).unwrap();
+    let mut text = Crdt::<IndexedList<char>>::default();
+    let _ = text.apply_all(&mut ann, "abcd".chars().map(IndexOp::Push)).unwrap();
     let ops = text.splice_ops(range, values.chars()).unwrap();
     text.join(&text.clone().apply(&mut bob, from_bob).unwrap());
     let _ = text.apply_all(&mut ann, ops).unwrap();
@@ -202,16 +200,16 @@ fn splice_after(range: Range<usize>, values: &str, from_bob: ListOp<char>) -> St
 #[test]
 fn splice_ops_replace_the_items_that_were_read() {
     let cases = [
-        (1..3, "XY", ListOp::Insert(0, '-'), "-aXYd"),
-        (1..3, "XY", ListOp::Remove(0), "XYd"),
-        (1..3, "XY", ListOp::Remove(1), "aXYd"),
-        (1..3, "XY", ListOp::Insert(2, '-'), "aXY-d"),
-        (1..3, "", ListOp::Insert(0, '-'), "-ad"),
-        (2..4, "XY", ListOp::Push('-'), "abXY-"),
-        (0..0, "XY", ListOp::Remove(0), "XYbcd"),
-        (2..2, "XY", ListOp::Insert(0, '-'), "-abXYcd"),
-        (4..4, "XY", ListOp::Remove(0), "bcdXY"),
-        (0..4, "X", ListOp::Splice { index: 0, remove: 4, values: Vec::new() }, "X"),
+        (1..3, "XY", IndexOp::Insert(0, '-'), "-aXYd"),
+        (1..3, "XY", IndexOp::Remove(0), "XYd"),
+        (1..3, "XY", IndexOp::Remove(1), "aXYd"),
+        (1..3, "XY", IndexOp::Insert(2, '-'), "aXY-d"),
+        (1..3, "", IndexOp::Insert(0, '-'), "-ad"),
+        (2..4, "XY", IndexOp::Push('-'), "abXY-"),
+        (0..0, "XY", IndexOp::Remove(0), "XYbcd"),
+        (2..2, "XY", IndexOp::Insert(0, '-'), "-abXYcd"),
+        (4..4, "XY", IndexOp::Remove(0), "bcdXY"),
+        (0..4, "X", IndexOp::Splice { index: 0, remove: 4, values: Vec::new() }, "X"),
     ];
     for (range, values, from_bob, expected) in cases {
         assert_eq!(
@@ -224,8 +222,8 @@ fn splice_ops_replace_the_items_that_were_read() {
 
 #[test]
 fn a_keystroke_stays_with_the_word_that_is_being_typed() {
-    assert_eq!(splice_after(2..2, "X", ListOp::Insert(2, '-')), "abX-cd");
-    assert_eq!(splice_after(4..4, "X", ListOp::Push('-')), "abcdX-");
+    assert_eq!(splice_after(2..2, "X", IndexOp::Insert(2, '-')), "abX-cd");
+    assert_eq!(splice_after(4..4, "X", IndexOp::Push('-')), "abcdX-");
 }
 
 #[test]
@@ -242,7 +240,7 @@ fn splice_ops_reject_a_range_outside_the_list() {
 #[test]
 fn a_paste_by_splice_ops_is_stored_as_a_run() {
     let [mut ann] = replicas();
-    let mut text = Crdt::<List<u8>>::default();
+    let mut text = Crdt::<IndexedList<u8>>::default();
     for range in [0..0, 250..250, 100..110] {
         let _ = text.apply_all(&mut ann, text.splice_ops(range, [7; 500]).unwrap()).unwrap();
     }
@@ -256,9 +254,9 @@ fn a_removal_takes_bounded_memory_for_each_item() {
     const ITEMS: usize = 10_000;
 
     let [mut ann, bob, carl] = replicas();
-    let mut text = Crdt::<List<char>>::default();
-    let _ = text.apply(&mut ann, ListOp::Splice { index: 0, remove: 0, values: vec!['a'; ITEMS] }).unwrap();
-    let by_index = vec![ListOp::Splice { index: 0, remove: ITEMS, values: Vec::new() }];
+    let mut text = Crdt::<IndexedList<char>>::default();
+    let _ = text.apply(&mut ann, IndexOp::Splice { index: 0, remove: 0, values: vec!['a'; ITEMS] }).unwrap();
+    let by_index = vec![IndexOp::Splice { index: 0, remove: ITEMS, values: Vec::new() }];
     let by_id = text.splice_ops(0..ITEMS, []).unwrap();
     for (ops, mut author) in [(by_index, bob), (by_id, carl)] {
         let mut text = text.clone();

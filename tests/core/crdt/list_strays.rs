@@ -1,25 +1,26 @@
 //! A replica edits a list while the others collect it: its items return to their place.
 
 use quorate::crdt::sync::{Config, Notice, Request};
-use quorate::crdt::{Crdt, List, ListOp, LwwMap, MapOp};
+use quorate::crdt::{Crdt, LwwMap, MapOp};
 use quorate::id::{LogId, NodeId};
 use quorate::machine::Input;
 
+use crate::indexed::{IndexedList, IndexOp};
 use crate::network::{ID, Network};
 
-type Notes = Network<LwwMap<u8, List<char>>>;
-type Edits = Vec<ListOp<char>>;
+type Notes = Network<LwwMap<u8, IndexedList<char>>>;
+type Edits = Vec<IndexOp<char>>;
 
 /// The form in which the collection reaches the replica.
 const FORMS: [fn(&mut Config); 3] =
     [|_| (), |config| config.max_recent_deltas = 0, |config| config.prune_after_epochs = 1];
 
 fn typed(at: usize, text: &str) -> Edits {
-    text.chars().zip(at..).map(|(letter, index)| ListOp::Insert(index, letter)).collect()
+    text.chars().zip(at..).map(|(letter, index)| IndexOp::Insert(index, letter)).collect()
 }
 
 fn erased(at: usize, count: usize) -> Edits {
-    vec![ListOp::Remove(at); count]
+    vec![IndexOp::Remove(at); count]
 }
 
 fn edit(network: &mut Notes, node: usize, edits: Edits) {
@@ -62,7 +63,7 @@ fn assert_returns(shared: &[Edits], later: &Edits, away: &[Edits], expected: &st
             edit(&mut network, 1, away.concat());
             network.settle();
             assert_eq!(text(&network, 0), expected, "form {number}, restored: {is_restored}");
-            let mut copy = Crdt::<LwwMap<u8, List<char>>>::default();
+            let mut copy = Crdt::<LwwMap<u8, IndexedList<char>>>::default();
             for notice in &network.peers[1].notices {
                 match notice {
                     Notice::Restored { state } => copy.clone_from(state),
@@ -92,7 +93,7 @@ fn a_move_beside_a_collected_position_keeps_its_place() {
     assert_returns(
         &invoice(6),
         &typed(15, "!"),
-        &[vec![ListOp::Move { from: 4, to: 5 }]],
+        &[vec![IndexOp::Move { from: 4, to: 5 }]],
         "Pay 01. Thanks.!",
     );
 }
@@ -105,7 +106,7 @@ fn a_word_inside_a_removed_passage_keeps_its_place() {
 
 #[test]
 fn a_stray_does_not_follow_a_neighbour_that_has_moved() {
-    assert_returns(&invoice(6), &vec![ListOp::Move { from: 5, to: 0 }], &[typed(6, "5")], "0Pay 15. Thanks.");
+    assert_returns(&invoice(6), &vec![IndexOp::Move { from: 5, to: 0 }], &[typed(6, "5")], "0Pay 15. Thanks.");
 }
 
 #[test]
@@ -138,9 +139,7 @@ fn no_crash_separates_a_collection_from_its_repair() {
 
 #[test]
 fn a_regular_collection_causes_no_move() {
-    // Beside an older member, the collection cuts the path above the queue.
     let mut network = Notes::configured(2, usize::MAX, |config| config.collect_after_events = 1);
-    network.peers[1].is_old = true;
     edit(&mut network, 0, [typed(0, &"x".repeat(40)), erased(0, 30)].concat());
     network.settle();
     let reader = &network.peers[1].machine;

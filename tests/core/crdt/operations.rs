@@ -4,15 +4,12 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 use quorate::clock::{Dot, Epoch};
-use quorate::crdt::{
-    AddWinsSet, BoundedCounter, BoundedOp, Change, Crdt, Delta, DisableWinsFlag, DotStore, GCounter, GSet,
-    Join, List, ListOp, MapOp, MaxRegister, MinRegister, MvRegister, OrMap, PnCounter, Refusal, Replica,
-    SetOp, TwoPhaseSet,
-};
+use quorate::crdt::{AddWinsSet, BoundedCounter, BoundedOp, Change, Crdt, Delta, DisableWinsFlag, DotStore, GCounter, GSet, Join, MapOp, MaxRegister, MinRegister, MvRegister, OrMap, PnCounter, Refusal, Replica, SetOp, TwoPhaseSet};
 use quorate::id::NodeId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::indexed::{IndexedList, IndexOp};
 use crate::convergence::{histories, map_ops};
 use crate::history::{History, dice};
 
@@ -142,7 +139,7 @@ fn assert_scattered_changes_join<S: DotStore + Serialize + DeserializeOwned>(
         copy.join(&group);
         if round >= 4 {
             let is_new =
-                if draw(2) == 0 { copy.merge(other) } else { copy.join_patch(&other.patch(copy.seen())) };
+                if draw(2) == 0 { copy.merge(other).unwrap() } else { copy.join_patch(&other.patch(copy.seen())).unwrap() };
             assert_eq!(is_new, !has.is_superset(other_has));
             has.extend(&*other_has);
         }
@@ -152,7 +149,7 @@ fn assert_scattered_changes_join<S: DotStore + Serialize + DeserializeOwned>(
         assert_eq!(shown, Vec::from_iter(remaining), "seed {seed}");
     }
     for (mut copy, _) in copies {
-        copy.join_patch(&state.patch(copy.seen()));
+        copy.join_patch(&state.patch(copy.seen())).unwrap();
         assert!(copy == state && read(&copy) == read(&state), "seed {seed}");
     }
 }
@@ -166,10 +163,10 @@ fn many_scattered_changes_join_in_any_order() {
             |element, _| SetOp::Remove(element),
             |set| set.iter().copied().collect(),
         );
-        assert_scattered_changes_join::<List<usize>>(
+        assert_scattered_changes_join::<IndexedList<usize>>(
             seed,
-            |element| ListOp::Push(element as usize),
-            |element, list| ListOp::Remove(list.iter().position(|item| *item == element as usize).unwrap()),
+            |element| IndexOp::Push(element as usize),
+            |element, list| IndexOp::Remove(list.iter().position(|item| *item == element as usize).unwrap()),
             |list| list.iter().map(|item| (*item).try_into().unwrap()).collect(),
         );
     }

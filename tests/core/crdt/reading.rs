@@ -53,8 +53,8 @@ fn joins_report_exactly_the_keys_whose_entries_change() {
         deltas.push(states[from].apply(&mut replicas[from], op).unwrap());
         let (before, other) = (states[to].clone(), states[from].clone());
         let reported = match draw(8) {
-            0 => states[to].merge_reporting(&other),
-            1 => states[to].join_patch_reporting(&other.patch(before.seen())),
+            0 => states[to].merge_reporting(&other).unwrap(),
+            1 => states[to].join_patch_reporting(&other.patch(before.seen())).unwrap(),
             _ => states[to].join_reporting(&deltas[value - draw(5).min(value)]),
         };
         let changed: Vec<usize> = (0..6).filter(|key| before.get(key) != states[to].get(key)).collect();

@@ -1,26 +1,24 @@
 //! A map whose records are whole or gone.
 
 use quorate::crdt::RecordMapOp::{Insert, Remove, Update};
-use quorate::crdt::{
-    Crdt, Document, Fields, GCounter, List, ListOp, LwwRegister, MapOp, OrMap, Plain, RecordMap, RecordMapOp,
-    Refusal, RemoveWinsSet, SetOp,
-};
+use quorate::crdt::{Crdt, Document, Fields, GCounter, LwwRegister, MapOp, OrMap, Plain, RecordMap, RecordMapOp, Refusal, RemoveWinsSet, SetOp};
 use serde_json::json;
 
+use crate::indexed::{IndexedList, IndexOp};
 use crate::lists::{entries, replicas};
 use crate::network::{Network, encoded};
 
 #[derive(Clone, Debug, Default, PartialEq, Fields)]
 struct Card {
     title: LwwRegister<String>,
-    body: List<char>,
+    body: IndexedList<char>,
     votes: GCounter,
 }
 
 type Cards = RecordMap<u8, Document<Card>>;
 
 fn insert(key: u8, title: &str) -> RecordMapOp<u8, CardOp> {
-    Insert(key, vec![CardOp::Title(title.into()), CardOp::Body(ListOp::Push('x'))])
+    Insert(key, vec![CardOp::Title(title.into()), CardOp::Body(IndexOp::Push('x'))])
 }
 
 fn title(cards: &Cards) -> Option<&str> {
@@ -34,7 +32,7 @@ fn a_late_update_reaches_no_removed_or_later_record() {
     let _ = here.apply(&mut ann, insert(7, "Call")).unwrap();
     let mut there = here.clone();
     let vote = there.apply(&mut bob, Update(7, CardOp::Votes(1))).unwrap();
-    let typed = there.apply(&mut bob, Update(7, CardOp::Body(ListOp::Push('y')))).unwrap();
+    let typed = there.apply(&mut bob, Update(7, CardOp::Body(IndexOp::Push('y')))).unwrap();
 
     let removal = here.apply(&mut ann, Remove(7)).unwrap();
     assert_eq!(entries(&*here), 0, "a removal leaves no tombstone");
@@ -82,7 +80,7 @@ fn a_refused_insertion_changes_nothing() {
     let mut cards = Crdt::<Cards>::default();
     let _ = cards.apply(&mut ann, insert(7, "Call")).unwrap();
     let before = cards.clone();
-    let refused = Insert(7, vec![CardOp::Votes(1), CardOp::Body(ListOp::Remove(0))]);
+    let refused = Insert(7, vec![CardOp::Votes(1), CardOp::Body(IndexOp::Remove(0))]);
     assert_eq!(cards.apply(&mut ann, refused.clone()), Err(Refusal::OutOfRange));
     let ops = [insert(7, "Write"), Update(7, CardOp::Votes(1)), Remove(7), insert(8, "Read"), refused];
     assert_eq!(cards.apply_all(&mut ann, ops), Err(Refusal::OutOfRange));
@@ -120,7 +118,7 @@ fn lost_updates_are_collected_under_load() {
     for key in 0..200 {
         network.change(0, insert(key, "Call"));
         network.deliver(100);
-        network.change(1, Update(key, CardOp::Body(ListOp::Push('y'))));
+        network.change(1, Update(key, CardOp::Body(IndexOp::Push('y'))));
         network.change(0, Remove(key));
         network.tick();
         let bytes = encoded(network.peers[0].machine.state()).len();

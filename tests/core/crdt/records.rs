@@ -1,15 +1,13 @@
 //! Records: changes of several fields, and releases that know different fields.
 
 use quorate::crdt::sync::Notice;
-use quorate::crdt::{
-    AddWinsSet, Crdt, Delta, Document, EnableWinsFlag, Fields, GCounter, List, ListOp, LwwMap, LwwRegister,
-    MapOp, OrMap, Plain, Refusal, SetOp,
-};
+use quorate::crdt::{AddWinsSet, Crdt, Delta, Document, EnableWinsFlag, Fields, GCounter, LwwMap, LwwRegister, MapOp, OrMap, Plain, Refusal, SetOp};
 use quorate::wire;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use crate::indexed::{IndexedList, IndexOp};
 use crate::backups::diverged;
 use crate::lists::{dice, replicas};
 use crate::network::{Network, encoded};
@@ -17,7 +15,7 @@ use crate::network::{Network, encoded};
 #[derive(Clone, Debug, Default, PartialEq, Fields)]
 struct Board {
     name: LwwRegister<String>,
-    order: List<usize>,
+    order: IndexedList<usize>,
     cards: OrMap<usize, Document<Card>>,
     archive: LwwMap<usize, Document<Card>>,
 }
@@ -26,7 +24,7 @@ struct Board {
 struct Card {
     is_done: EnableWinsFlag,
     r#type: AddWinsSet<usize>,
-    steps: List<usize>,
+    steps: IndexedList<usize>,
     votes: GCounter,
 }
 
@@ -54,7 +52,7 @@ fn key(draw: &mut impl FnMut(usize) -> usize) -> usize {
 
 fn edit(draw: &mut impl FnMut(usize) -> usize) -> BoardOp {
     let list =
-        [ListOp::Push(draw(99)), ListOp::Insert(0, 1), ListOp::Remove(1), ListOp::Move { from: 0, to: 1 }];
+        [IndexOp::Push(draw(99)), IndexOp::Insert(0, 1), IndexOp::Remove(1), IndexOp::Move { from: 0, to: 1 }];
     let list = list[draw(4)].clone();
     let card = match draw(7) {
         0 => MapOp::Remove(key(draw)),
@@ -75,7 +73,7 @@ fn edit(draw: &mut impl FnMut(usize) -> usize) -> BoardOp {
 #[test]
 fn one_change_spans_fields_and_reports_them() {
     let ([mut replica], mut board, mut other) = (replicas(), Newer::default(), Newer::default());
-    let ops = [BoardOp::Order(ListOp::Push(7)), BoardOp::Cards(MapOp::Update(7, CardOp::Votes(2)))];
+    let ops = [BoardOp::Order(IndexOp::Push(7)), BoardOp::Cards(MapOp::Update(7, CardOp::Votes(2)))];
     let delta = board.apply_all(&mut replica, ops).unwrap();
     assert_eq!(other.keys_changed_by(&delta, |board| &board.cards), [7]);
     assert_eq!(other.join_reporting(&delta), ["cards", "order"]);
@@ -94,7 +92,7 @@ fn a_refused_operation_undoes_those_before_it() {
     for _ in 0..300 {
         let before = board.clone();
         let mut ops: Vec<_> = (0..draw(6)).map(|_| edit(&mut draw)).collect();
-        ops.extend((draw(3) == 0).then_some(BoardOp::Order(ListOp::Remove(usize::MAX))));
+        ops.extend((draw(3) == 0).then_some(BoardOp::Order(IndexOp::Remove(usize::MAX))));
         match board.apply_all(&mut replica, ops) {
             Ok(delta) => _ = other.join(&received(&delta)),
             Err(refusal) => {
@@ -122,8 +120,8 @@ fn an_older_release_joins_groups_and_patches_the_same_bytes() {
                     let removal = older.apply(&mut old, OlderBoardOp::Cards(MapOp::Remove(key(&mut draw))));
                     twin.join(&received(&removal.unwrap()));
                 }
-                1 => _ = here.join_patch(&received(&older.patch(here.seen()))),
-                2 => _ = (older.merge(&received(&there)), twin.merge(&there)),
+                1 => _ = here.join_patch(&received(&older.patch(here.seen()))).unwrap(),
+                2 => _ = (older.merge(&received(&there)).unwrap(), twin.merge(&there).unwrap()),
                 _ => {}
             }
             while deltas.len() > 4 {
@@ -162,7 +160,7 @@ fn unknown_lists_and_counters_outlive_prunings() {
     for run in 0..36 {
         newer.restart(0);
         model.insert(run / 2, run);
-        newer.change(0, BoardOp::Order(ListOp::Insert(run / 2, run)));
+        newer.change(0, BoardOp::Order(IndexOp::Insert(run / 2, run)));
         newer.change(0, BoardOp::Cards(MapOp::Update(0, CardOp::Votes(1))));
         newer.settle();
     }

@@ -2,20 +2,21 @@
 
 use allocation_counter::measure;
 use quorate::crdt::sync::{AntiEntropy, Changes, Notice, Request};
-use quorate::crdt::{Document, Fields, List, ListOp, LwwRegister, RecordMap, RecordMapOp};
+use quorate::crdt::{Document, Fields, LwwRegister, RecordMap, RecordMapOp};
 use quorate::machine::{Codec, Input, Machine};
 use quorate::time::Time;
 
+use crate::indexed::{IndexedList, IndexOp};
 use crate::network::{ID, Network, encoded};
 
 #[derive(Clone, Default, PartialEq, Fields)]
 struct Sensor {
     name: LwwRegister<String>,
-    notes: List<String>,
+    notes: IndexedList<String>,
     reading: LwwRegister<u64>,
 }
 
-type Texts = Network<List<char>>;
+type Texts = Network<IndexedList<char>>;
 
 #[test]
 fn retained_deltas_take_about_their_encoded_size() {
@@ -36,8 +37,8 @@ fn retained_deltas_take_about_their_encoded_size() {
     }
 }
 
-fn paste(letters: usize) -> ListOp<char> {
-    ListOp::Splice { index: 0, remove: 0, values: vec!['x'; letters] }
+fn paste(letters: usize) -> IndexOp<char> {
+    IndexOp::Splice { index: 0, remove: 0, values: vec!['x'; letters] }
 }
 
 /// Node 1 is away during `write`. Returns whether it then needs a patch.
@@ -74,16 +75,4 @@ fn a_delta_that_does_not_decode_is_replaced_by_a_patch() {
         peer.machine.step(change, &mut peer.ledger.context(Time::ZERO, || 0).with_codec(codec));
         network.change(0, paste(2));
     }));
-}
-
-#[test]
-fn an_older_peer_receives_a_retained_delta_unpacked() {
-    let mut network = Texts::new(2, usize::MAX);
-    network.peers[1].is_old = true;
-    network.peers[1].is_cut_off = true;
-    network.change(0, paste(500));
-    network.peers[1].is_cut_off = false;
-    network.settle();
-    let unpacked_bytes = encoded(network.peers[0].machine.state()).len();
-    assert!(network.delivered_bytes > unpacked_bytes, "{} bytes", network.delivered_bytes);
 }

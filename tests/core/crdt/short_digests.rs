@@ -1,11 +1,9 @@
 //! Nodes that start often: the length of their messages, and how often they prune.
 
-use quorate::crdt::sync::{AntiEntropy, Config, Message};
+use quorate::crdt::sync::{Config, Message};
 use quorate::crdt::{AddWinsSet, List, ListOp, SetOp};
 use quorate::durable::Image;
 use quorate::id::NodeId;
-use quorate::machine::{Capabilities, Effect, Input, Machine};
-use quorate::time::Time;
 
 use crate::network::{Network, encoded};
 
@@ -99,26 +97,6 @@ fn a_slow_digest_reaches_a_peer_that_lacks_nothing() {
 }
 
 #[test]
-fn the_default_prunes_often_only_beside_an_older_member() {
-    let mut network = Tags::new(3, usize::MAX);
-    network.peers[2].is_old = true;
-    run(&mut network, 0..32);
-    assert_eq!(prunings(&network), 0);
-    run(&mut network, 32..33);
-    assert_eq!(prunings(&network), 1);
-
-    network.peers[2].is_old = false;
-    run(&mut network, 33..100);
-    assert_eq!(prunings(&network), 1);
-
-    // A rollback.
-    network.peers[2].is_old = true;
-    run(&mut network, 100..101);
-    network.settle();
-    assert_eq!(prunings(&network), 2);
-}
-
-#[test]
 fn a_configured_number_of_epochs_holds() {
     for (epochs, is_old, expected) in [(32, false, 2), (50, true, 1)] {
         let mut network = Tags::configured(2, usize::MAX, |config| config.prune_after_epochs = epochs);
@@ -134,22 +112,4 @@ fn the_default_prunes_in_the_end() {
     let mut network = Tags::new(2, usize::MAX);
     run(&mut network, 0..1030);
     assert_eq!(prunings(&network), 1);
-}
-
-#[test]
-fn an_older_peer_receives_the_bytes_of_its_release() {
-    use quorate::crdt::sync::{Changes, Purpose, Timer};
-
-    let mut network = Tags::new(2, usize::MAX);
-    run(&mut network, 0..10);
-    network.restart(1);
-    let replica = &network.peers[1].machine;
-    let (_, effects) = replica.stepped(Input::Timer(Timer::Sync), Time::ZERO, &[]);
-    let Effect::Send { message: short @ Message::Short(_), .. } = &effects[0] else { panic!("{effects:?}") };
-
-    let older = (16..=19).map(Capabilities::bit).fold(Capabilities::NONE, Capabilities::union);
-    let whole = Message::Exchange { digest: replica.digest(), purpose: Purpose::Ask, changes: Changes::None };
-    assert!(encoded(short).len() < 30);
-    assert_eq!(AntiEntropy::for_peer(short.clone(), older), Some(whole));
-    assert_eq!(AntiEntropy::<AddWinsSet<u32>>::for_peer(Message::AskDigest, older), None);
 }

@@ -33,7 +33,7 @@ fn assert_settles_with_one_copy(mut network: Notes) {
 
 #[test]
 fn pushes_to_lagging_replicas_cost_one_copy() {
-    for (max_bytes, is_old) in [(usize::MAX, false), (10_000, false), (300_000, true)] {
+    for (max_bytes, is_old) in [(usize::MAX, false), (10_000, false), (10_000, true)] {
         let mut network = behind(2, max_bytes);
         network.peers[1].is_old = is_old;
         write(&mut network, 1, 1000, 1);

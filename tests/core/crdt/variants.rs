@@ -1,8 +1,9 @@
 //! An older release retains and forwards the enum variants that it does not know.
 
-use quorate::crdt::{Crdt, Document, ListOp, MapOp, Plain, Refusal};
+use quorate::crdt::{Crdt, Document, MapOp, Plain, Refusal};
 use serde_json::json;
 
+use crate::indexed::IndexOp;
 use crate::lists::{entries, replicas};
 use crate::network::encoded;
 use crate::records::received;
@@ -10,7 +11,8 @@ use crate::records::received;
 macro_rules! release {
     ($name:ident: $($variants:tt)*) => {
         mod $name {
-            use quorate::crdt::{Fields, GCounter, List, LwwRegister, MaxRegister, OrMap};
+            use quorate::crdt::{Fields, GCounter, LwwRegister, MaxRegister, OrMap};
+            use crate::indexed::{IndexedList};
 
             #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
             pub enum State {
@@ -21,7 +23,7 @@ macro_rules! release {
             pub struct Task {
                 pub state: LwwRegister<State>,
                 pub furthest: MaxRegister<State>,
-                pub log: List<State>,
+                pub log: IndexedList<State>,
                 pub visits: OrMap<State, GCounter>,
             }
         }
@@ -41,7 +43,7 @@ fn enter(state: &new::State) -> [new::TaskOp; 4] {
     [
         new::TaskOp::State(state.clone()),
         new::TaskOp::Furthest(state.clone()),
-        new::TaskOp::Log(ListOp::Push(state.clone())),
+        new::TaskOp::Log(IndexOp::Push(state.clone())),
         new::TaskOp::Visits(MapOp::Update(state.clone(), 1)),
     ]
 }
@@ -61,7 +63,7 @@ fn an_unknown_variant_reads_as_absent_and_is_forwarded() {
     assert_eq!(entries(&*older), entries(&*newer));
 
     let mut third = Newer::default();
-    third.join_patch(&received(&older.patch(third.seen())));
+    third.join_patch(&received(&older.patch(third.seen()))).unwrap();
     assert_eq!(third, newer);
     assert_eq!(Newer::from_saved(&older.save().unwrap()), Ok(newer));
 }
@@ -74,7 +76,7 @@ fn a_write_replaces_an_unknown_value_but_no_maximum() {
     let mut older: Older = received(&newer);
     let reopen = old::TaskOp::State(old::State::Open);
 
-    let refused = older.apply_all(&mut bob, [reopen.clone(), old::TaskOp::Log(ListOp::Remove(0))]);
+    let refused = older.apply_all(&mut bob, [reopen.clone(), old::TaskOp::Log(IndexOp::Remove(0))]);
     assert_eq!(refused, Err(Refusal::OutOfRange));
     assert_eq!(encoded(&older), encoded(&newer));
 
@@ -92,7 +94,7 @@ fn a_push_does_not_overtake_an_unknown_item() {
     let _ = newer.apply_all(&mut ann, enter(&ARCHIVED)).unwrap();
     let mut older: Older = received(&newer);
 
-    let delta = older.apply(&mut bob, old::TaskOp::Log(ListOp::Push(old::State::Open))).unwrap();
+    let delta = older.apply(&mut bob, old::TaskOp::Log(IndexOp::Push(old::State::Open))).unwrap();
     newer.join(&received(&delta));
     assert_eq!(Vec::from_iter(newer.log.iter()), [&ARCHIVED, &new::State::Open]);
     assert_eq!(older.log.len(), 1);

@@ -115,50 +115,53 @@ fn crdt_short_digests() {
 #[test]
 fn crdt_lists() {
     use quorate::clock::Epoch;
-    use quorate::crdt::{Crdt, List, ListOp, Replica};
+    use quorate::crdt::{Crdt, Replica};
+    use crate::indexed::{IndexOp, IndexedList};
 
     let [mut first, mut second] = [300, 301].map(|node| Replica::new(NodeId(node), Epoch(70_000)));
-    let mut state = Crdt::<List<char>>::default();
+    let mut state = Crdt::<IndexedList<char>>::default();
     let _ =
-        state.apply_all(&mut first, [ListOp::Push('a'), ListOp::Push('b'), ListOp::Insert(0, 'c')]).unwrap();
-    let edits = [ListOp::Move { from: 0, to: 2 }, ListOp::Remove(0), ListOp::Insert(1, 'd')];
+        state.apply_all(&mut first, [IndexOp::Push('a'), IndexOp::Push('b'), IndexOp::Insert(0, 'c')]).unwrap();
+    let edits = [IndexOp::Move { from: 0, to: 2 }, IndexOp::Remove(0), IndexOp::Insert(1, 'd')];
     same_values("crdt-list", &[("delta", state.apply_all(&mut second, edits).unwrap())]);
     let saved = state.save().unwrap();
     same_bytes("crdt-list/saved", &saved);
-    assert_eq!(Crdt::<List<char>>::from_saved(&saved).unwrap().iter().collect::<String>(), "bdc");
+    assert_eq!(Crdt::<IndexedList<char>>::from_saved(&saved).unwrap().iter().collect::<String>(), "bdc");
 }
 
 #[test]
 fn crdt_packed_lists() {
     use quorate::clock::Epoch;
-    use quorate::crdt::{Crdt, List, ListOp, Replica};
+    use quorate::crdt::{Crdt, Replica};
+    use crate::indexed::{IndexOp, IndexedList};
 
     let mut replica = Replica::new(NodeId(300), Epoch(70_000));
-    let mut state = Crdt::<List<u8>>::default();
-    let insertion = state.apply_all(&mut replica, (0..100).map(ListOp::Push)).unwrap();
-    let removal = state.apply_all(&mut replica, vec![ListOp::Remove(1); 70]).unwrap();
+    let mut state = Crdt::<IndexedList<u8>>::default();
+    let insertion = state.apply_all(&mut replica, (0..100).map(IndexOp::Push)).unwrap();
+    let removal = state.apply_all(&mut replica, vec![IndexOp::Remove(1); 70]).unwrap();
     let bridge = state.compact(&mut replica, &state.clone()).unwrap();
     let deltas = [("packed-insertion", insertion), ("packed-removal", removal), ("packed-bridge", bridge)];
     same_values("crdt-list", &deltas.map(|(name, delta)| (name, delta.packed())));
     let saved = state.save().unwrap();
     same_bytes("crdt-list/packed-saved", &saved);
-    assert!(Crdt::<List<u8>>::from_saved(&saved).unwrap().iter().eq(state.iter()));
+    assert!(Crdt::<IndexedList<u8>>::from_saved(&saved).unwrap().iter().eq(state.iter()));
 }
 
 #[test]
 fn crdt_saved_changes() {
     use quorate::clock::Epoch;
-    use quorate::crdt::{Crdt, List, ListOp, Replica};
+    use quorate::crdt::{Crdt, Replica};
+    use crate::indexed::{IndexOp, IndexedList};
 
     let mut replica = Replica::new(NodeId(300), Epoch(70_000));
-    let mut state = Crdt::<List<u8>>::default();
-    let _ = state.apply_all(&mut replica, (0..=255).cycle().take(3000).map(ListOp::Push)).unwrap();
-    let _ = state.apply_all(&mut replica, vec![ListOp::Remove(1); 70]).unwrap();
+    let mut state = Crdt::<IndexedList<u8>>::default();
+    let _ = state.apply_all(&mut replica, (0..=255).cycle().take(3000).map(IndexOp::Push)).unwrap();
+    let _ = state.apply_all(&mut replica, vec![IndexOp::Remove(1); 70]).unwrap();
     let base = state.seen().clone();
-    let _ = state.apply(&mut replica, ListOp::Remove(7)).unwrap();
+    let _ = state.apply(&mut replica, IndexOp::Remove(7)).unwrap();
     let saved = state.save().unwrap();
     same_bytes("crdt-list/saved-with-changes", &saved);
-    let loaded = Crdt::<List<u8>>::from_saved(&saved).unwrap();
+    let loaded = Crdt::<IndexedList<u8>>::from_saved(&saved).unwrap();
     assert_eq!(loaded.patch(&base), state.patch(&base));
 }
 
@@ -166,14 +169,13 @@ fn crdt_saved_changes() {
 #[test]
 fn crdt_documents() {
     use quorate::clock::Epoch;
-    use quorate::crdt::{
-        Crdt, Document, Fields, List, ListOp, LwwMap, MapOp, MvRegister, PnCounter, Replica,
-    };
+    use quorate::crdt::{Crdt, Document, Fields, LwwMap, MapOp, MvRegister, PnCounter, Replica};
+    use crate::indexed::{IndexOp, IndexedList};
 
     #[derive(Clone, Debug, Default, PartialEq, Fields)]
     struct Card {
         title: MvRegister<String>,
-        steps: List<char>,
+        steps: IndexedList<char>,
         votes: LwwMap<u16, PnCounter>,
     }
 
@@ -181,11 +183,11 @@ fn crdt_documents() {
     let mut state = Crdt::<Document<Card>>::default();
     // The bytes of the key 256 are less than those of 129.
     let votes = [129, 256].map(|key| CardOp::Votes(MapOp::Update(key, -2)));
-    let ops = [CardOp::Title("é".into()), CardOp::Steps(ListOp::Push('a'))].into_iter().chain(votes);
+    let ops = [CardOp::Title("é".into()), CardOp::Steps(IndexOp::Push('a'))].into_iter().chain(votes);
     let insertion = state.apply_all(&mut replica, ops).unwrap();
     let removal = state.apply(&mut replica, CardOp::Votes(MapOp::Remove(129))).unwrap();
     same_values("crdt-document", &[("insertion", insertion), ("removal", removal)]);
     same_values("crdt-document", &[("state", state.clone())]);
-    let run = state.apply_all(&mut replica, ('a'..='z').map(ListOp::Push).map(CardOp::Steps)).unwrap();
+    let run = state.apply_all(&mut replica, ('a'..='z').map(IndexOp::Push).map(CardOp::Steps)).unwrap();
     same_values("crdt-document", &[("packed", run.packed())]);
 }

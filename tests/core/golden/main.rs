@@ -12,6 +12,8 @@
 #![allow(clippy::disallowed_methods, reason = "an environment variable enables writing")]
 
 mod crdt;
+#[path = "../../../models/src/crdt/indexed.rs"]
+mod indexed;
 mod disk;
 mod gateway;
 #[path = "../../support/golden.rs"]

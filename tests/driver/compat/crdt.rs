@@ -10,10 +10,11 @@
 mod ends;
 mod packed;
 
-use quorate::crdt::{Document, Fields, List, ListOp, LwwRegister, Plain, PnCounter};
+use quorate::crdt::{Document, Fields, LwwRegister, Plain, PnCounter};
 use quorate::driver::crdt::{Setup, SyncedCrdt};
 use quorate::id::NodeId;
 
+use crate::indexed::{IndexedList, IndexOp};
 use crate::fixture::{CLUSTER, Fixture, Network, ok, wait_until};
 
 const REPLICAS: [NodeId; 2] = [NodeId(1), NodeId(2)];
@@ -21,7 +22,7 @@ const REPLICAS: [NodeId; 2] = [NodeId(1), NodeId(2)];
 #[derive(Clone, Default, PartialEq, Fields)]
 struct Trip {
     name: LwwRegister<String>,
-    stops: List<String>,
+    stops: IndexedList<String>,
     cost: PnCounter,
 }
 
@@ -47,7 +48,7 @@ fn json(replica: &Replica) -> String {
 }
 
 fn push(stop: &str) -> TripOp {
-    TripOp::Stops(ListOp::Push(stop.to_owned()))
+    TripOp::Stops(IndexOp::Push(stop.to_owned()))
 }
 
 fn write(fixture: &Fixture) {
@@ -67,8 +68,8 @@ fn write(fixture: &Fixture) {
     replicas.iter().for_each(stop);
 
     let offline = [
-        [TripOp::Stops(ListOp::Remove(1)), push("Sion"), TripOp::Cost(30)],
-        [TripOp::Stops(ListOp::Move { from: 2, to: 0 }), TripOp::Name("Jura".into()), TripOp::Cost(-5)],
+        [TripOp::Stops(IndexOp::Remove(1)), push("Sion"), TripOp::Cost(30)],
+        [TripOp::Stops(IndexOp::Move { from: 2, to: 0 }), TripOp::Name("Jura".into()), TripOp::Cost(-5)],
     ];
     for (me, ops) in REPLICAS.into_iter().zip(offline) {
         let replica = open(fixture, &Network::new(), me);
@@ -111,7 +112,7 @@ fn assert_offline_changes_merge(archive: &str) {
     assert_converge(&replicas, r#"{"name":"Jura","stops":["Chur","Bern","Zug","Sion"],"cost":125}"#);
 
     // New positions fit between old ones. The name is not changed: that result could depend on the date.
-    let changes = [ListOp::Insert(2, "Biel".into()), ListOp::Move { from: 4, to: 1 }, ListOp::Remove(0)];
+    let changes = [IndexOp::Insert(2, "Biel".into()), IndexOp::Move { from: 4, to: 1 }, IndexOp::Remove(0)];
     ok(replicas[1].change_all(changes.map(TripOp::Stops)));
     assert_converge(&replicas, r#"{"name":"Jura","stops":["Sion","Bern","Biel","Zug"],"cost":125}"#);
     assert!(replicas.iter().all(|replica| replica.take_lost().is_none()));

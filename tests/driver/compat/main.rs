@@ -74,6 +74,9 @@
 
 #[cfg(feature = "derive")]
 mod crdt;
+#[cfg(feature = "derive")]
+#[path = "../../../models/src/crdt/indexed.rs"]
+mod indexed;
 mod disk;
 #[cfg(feature = "events")]
 mod events;

@@ -4,16 +4,18 @@
 use std::net::TcpListener;
 use std::time::Duration;
 
-use quorate::crdt::{Document, Fields, List, ListOp, LwwRegister, MapOp, OrMap, Refusal};
+use quorate::crdt::{Document, Fields, LwwRegister, MapOp, OrMap, Refusal};
 use quorate::driver::crdt::{Error, Setup, Subscription, SyncedCrdt, Update};
 use quorate::driver::{MemoryStore, NodeError, StartError};
 use quorate::id::{ClusterId, NodeId};
 use quorate::time::Delay;
 
+use crate::indexed::{IndexedList, IndexOp};
+
 #[derive(Clone, Default, PartialEq, Fields)]
 struct Shop {
     prices: OrMap<u32, LwwRegister<u32>>,
-    offers: List<u32>,
+    offers: IndexedList<u32>,
 }
 
 type Replica = SyncedCrdt<Document<Shop>>;
@@ -58,15 +60,15 @@ fn a_change_of_two_fields_reaches_a_peer_and_its_disk() {
     let reader: Replica = second.open(&dir).unwrap();
     let (fields, prices) = (reader.subscribe(), reader.subscribe_to(|shop| &shop.prices));
     let writer: Replica = first.start(MemoryStore::new()).unwrap();
-    let refused = writer.change_all([price(1), ShopOp::Offers(ListOp::Remove(0))]).wait();
+    let refused = writer.change_all([price(1), ShopOp::Offers(IndexOp::Remove(0))]).wait();
     assert_eq!(refused, Err(Error::Refused(Refusal::OutOfRange)));
-    writer.change_all([price(2), ShopOp::Offers(ListOp::Push(2))]).wait().unwrap();
+    writer.change_all([price(2), ShopOp::Offers(IndexOp::Push(2))]).wait().unwrap();
     assert_eq!(writer.read(|shop| keys(shop)), [2]);
     assert_eq!(
         (next(&fields), next(&prices)),
         (Update::Changed(vec!["offers", "prices"]), Update::Changed(vec![2]))
     );
-    writer.change(ShopOp::Offers(ListOp::Remove(0))).wait().unwrap();
+    writer.change(ShopOp::Offers(IndexOp::Remove(0))).wait().unwrap();
     assert_eq!(next(&fields), Update::Changed(vec!["offers"]));
     stop(&reader);
     assert_eq!((prices.recv(), reader.watch().recv()), (None, None));
@@ -160,19 +162,19 @@ fn replicas_run_on_one_thread_of_tokio() {
 
 #[test]
 fn two_writers_insert_before_their_own_neighbours() {
-    let nodes: [SyncedCrdt<List<char>>; 2] = pair().map(|setup| setup.start(MemoryStore::new()).unwrap());
+    let nodes: [SyncedCrdt<IndexedList<char>>; 2] = pair().map(|setup| setup.start(MemoryStore::new()).unwrap());
     let updates = nodes.each_ref().map(SyncedCrdt::subscribe);
     let await_len = |node: usize, len| {
         while nodes[node].read(|text| text.len()) < len {
             next(&updates[node]);
         }
     };
-    nodes[0].change_all("12".chars().map(ListOp::Push)).wait().unwrap();
+    nodes[0].change_all("12".chars().map(IndexOp::Push)).wait().unwrap();
     await_len(1, 2);
     let ends = nodes[1].read(|text| [0, 1].map(|index| text.id(index).unwrap()));
     for keys in ('a'..='j').zip('A'..='J') {
-        let first = nodes[0].change(ListOp::InsertBefore(ends[0], keys.0));
-        nodes[1].change(ListOp::InsertBefore(ends[1], keys.1)).wait().unwrap();
+        let first = nodes[0].change(IndexOp::InsertBefore(ends[0], keys.0));
+        nodes[1].change(IndexOp::InsertBefore(ends[1], keys.1)).wait().unwrap();
         first.wait().unwrap();
     }
     await_len(0, 22);

@@ -4,6 +4,9 @@
 #[cfg(feature = "derive")]
 mod adapter;
 mod driver;
+#[cfg(feature = "derive")]
+#[path = "../../../models/src/crdt/indexed.rs"]
+mod indexed;
 #[allow(dead_code, reason = "the tests of the core use the other parts")]
 #[path = "../../../models/src/generated/crdt/network.rs"]
 mod network;

@@ -4,6 +4,7 @@ mod copies;
 mod editors;
 mod handle;
 mod limits;
+#[cfg(feature = "derive")]
 mod queue;
 #[cfg(feature = "derive")]
 mod records;

@@ -16,6 +16,9 @@ mod calls;
 mod coordination;
 #[cfg(feature = "crdt")]
 mod crdt;
+#[cfg(feature = "derive")]
+#[path = "../../../models/src/crdt/indexed.rs"]
+mod indexed;
 #[cfg(feature = "raft")]
 mod disk;
 #[cfg(feature = "events")]

@@ -16,7 +16,7 @@ use automerge::{AutoCommit, ObjId, ObjType, ROOT, ReadDoc as _};
 use harness::cpu_time;
 use loro::{ExportMode, LoroDoc, LoroMovableList};
 use quorate::clock::Epoch;
-use quorate::crdt::{Crdt, List, ListOp, Replica};
+use quorate::crdt::{Crdt, List, Replica};
 use quorate::id::NodeId;
 
 const EDITS: usize = 100_000;
@@ -51,10 +51,10 @@ impl Library for Quorate {
 
     fn edit(&mut self, edit: Edit) {
         let op = match edit {
-            Edit::Insert(index, value) => ListOp::Insert(index, value),
-            Edit::Remove(index) => ListOp::Remove(index),
+            Edit::Insert(index, value) => self.0.insert_op(index, value),
+            Edit::Remove(index) => self.0.remove_op(index),
         };
-        black_box(&self.0.apply(&mut self.1, op).unwrap());
+        black_box(&self.0.apply(&mut self.1, op.unwrap()).unwrap());
     }
 
     fn save(&mut self) -> Vec<u8> {
@@ -62,7 +62,7 @@ impl Library for Quorate {
     }
 
     fn merge(&mut self, saved: &[u8]) {
-        self.0.merge(&Crdt::from_saved(saved).unwrap());
+        self.0.merge(&Crdt::from_saved(saved).unwrap()).unwrap();
     }
 
     fn values(&self) -> Vec<i64> {

@@ -32,7 +32,7 @@ impl<S: Compared> Subject for Quorate<S> {
     }
 
     fn merge(&mut self, other: &mut Self) {
-        self.state.merge(&other.state);
+        self.state.merge(&other.state).unwrap();
     }
 
     fn contents(&self) -> Contents {
@@ -108,8 +108,8 @@ maps!(OrMap, LwwMap);
 impl Compared for List<i64> {
     fn op(&self, edit: Edit) -> ListOp<i64> {
         match edit.of_list(self.len()) {
-            ListEdit::Insert(index) => ListOp::Insert(index, edit.value),
-            ListEdit::Remove(index) => ListOp::Remove(index),
+            ListEdit::Insert(index) => self.insert_op(index, edit.value).unwrap(),
+            ListEdit::Remove(index) => self.remove_op(index).unwrap(),
         }
     }
 

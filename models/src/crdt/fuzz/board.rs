@@ -5,13 +5,12 @@ use std::collections::BTreeMap;
 
 use arbitrary::{Result as Drawn, Unstructured};
 use quorate::clock::Epoch;
-use quorate::crdt::{
-    Crdt, Delta, Document, Fields, GCounter, List, ListOp, LwwMap, LwwRegister, MapOp, OrMap, Plain,
-    PnCounter, RemoveWinsSet, Replica, SetOp,
-};
+use quorate::crdt::{Crdt, Delta, Document, Fields, GCounter, LwwMap, LwwRegister, MapOp, OrMap, Plain, PnCounter, RemoveWinsSet, Replica, SetOp};
 use quorate::id::NodeId;
 use quorate_check::fuzz::Outcome;
 use quorate_check::spec::ensure;
+
+use crate::crdt::indexed::{IndexedList, IndexOp};
 
 const SEQUENTIAL: &str = "a local change acts as on a plain list or map";
 const REPORTED: &str = "a join reports every key whose value it changes";
@@ -26,7 +25,7 @@ const EDITS_MAX: u64 = 48;
 #[derive(Clone, Debug, Default, PartialEq, Fields)]
 pub(super) struct Board {
     pub(super) changes: GCounter,
-    steps: List<u8>,
+    steps: IndexedList<u8>,
     names: OrMap<u8, LwwRegister<u8>>,
     tags: OrMap<u8, RemoveWinsSet<u8>>,
     votes: LwwMap<u8, PnCounter>,
@@ -46,7 +45,7 @@ pub(super) fn arbitrary_change(board: &Board, u: &mut Unstructured<'_>) -> Drawn
     let op = match u.int_in_range(0..=15)? {
         0 => return Ok(run.map(|key| BoardOp::Names(MapOp::Update(key, key))).collect()),
         1 => return Ok(run.map(|key| BoardOp::Names(MapOp::Remove(key))).collect()),
-        2 => return Ok(run.map(|value| BoardOp::Steps(ListOp::Push(value))).collect()),
+        2 => return Ok(run.map(|value| BoardOp::Steps(IndexOp::Push(value))).collect()),
         3 => BoardOp::Names(MapOp::Update(key, u.arbitrary()?)),
         4 => BoardOp::Tags(MapOp::Update(key % 2, SetOp::Add(key / 128))),
         5 => BoardOp::Tags(MapOp::Update(key % 2, SetOp::Remove(key / 128))),
@@ -61,27 +60,27 @@ pub(super) fn arbitrary_change(board: &Board, u: &mut Unstructured<'_>) -> Drawn
 /// A packed delta with a run of items, and another change.
 pub(super) fn packed(u: &mut Unstructured<'_>) -> Drawn<Delta<Document<Board>>> {
     let mut state = State::default();
-    let ops = (0..RUN).map(ListOp::Push).map(BoardOp::Steps).chain(arbitrary_change(&state, u)?);
+    let ops = (0..RUN).map(IndexOp::Push).map(BoardOp::Steps).chain(arbitrary_change(&state, u)?);
     Ok(state.apply_all(&mut Replica::new(NodeId(1), Epoch(1)), ops).unwrap_or_default().packed())
 }
 
-fn arbitrary_edit(list: &List<u8>, value: u8, u: &mut Unstructured<'_>) -> Drawn<ListOp<u8>> {
+fn arbitrary_edit(list: &IndexedList<u8>, value: u8, u: &mut Unstructured<'_>) -> Drawn<IndexOp<u8>> {
     let from = u.int_in_range(0..=list.len().saturating_sub(1))?;
     let to = u.int_in_range(0..=list.len().saturating_sub(1))?;
-    let (Some(item), Some(neighbour)) = (list.id(from), list.id(to)) else { return Ok(ListOp::Push(value)) };
+    let (Some(item), Some(neighbour)) = (list.id(from), list.id(to)) else { return Ok(IndexOp::Push(value)) };
     Ok(match u.int_in_range(0..=8)? {
-        0 => ListOp::Insert(from, value),
-        1 => ListOp::InsertBefore(item, value),
-        2 => ListOp::InsertAfter(item, value),
-        3 => ListOp::Remove(from),
-        4 => ListOp::Move { from, to },
-        5 => ListOp::MoveItem { item, to },
-        6 if from != to => ListOp::MoveBefore { item, neighbour },
-        7 if from != to => ListOp::MoveAfter { item, neighbour },
+        0 => IndexOp::Insert(from, value),
+        1 => IndexOp::InsertBefore(item, value),
+        2 => IndexOp::InsertAfter(item, value),
+        3 => IndexOp::Remove(from),
+        4 => IndexOp::Move { from, to },
+        5 => IndexOp::MoveItem { item, to },
+        6 if from != to => IndexOp::MoveBefore { item, neighbour },
+        7 if from != to => IndexOp::MoveAfter { item, neighbour },
         8 if from < to => {
-            ListOp::Splice { index: from, remove: to - from - 1, values: vec![value; usize::from(value % 4)] }
+            IndexOp::Splice { index: from, remove: to - from - 1, values: vec![value; usize::from(value % 4)] }
         }
-        _ => ListOp::RemoveItem(item),
+        _ => IndexOp::RemoveItem(item),
     })
 }
 
@@ -100,35 +99,35 @@ impl Reference {
 
     /// Applies `op` to the plain collections. `list` is the real list before the change, in which we look up
     /// the index of each item id.
-    fn apply(&mut self, op: &BoardOp, list: &List<u8>) -> Option<()> {
+    fn apply(&mut self, op: &BoardOp, list: &IndexedList<u8>) -> Option<()> {
         let mut shift = |from: usize, to: usize| {
             let value = self.steps.remove(from);
             self.steps.insert(to, value);
         };
         match *op {
-            BoardOp::Steps(ListOp::Move { from, to }) => shift(from, to),
-            BoardOp::Steps(ListOp::MoveItem { item, to }) => shift(list.index_of(item)?, to),
+            BoardOp::Steps(IndexOp::Move { from, to }) => shift(from, to),
+            BoardOp::Steps(IndexOp::MoveItem { item, to }) => shift(list.index_of(item)?, to),
             BoardOp::Steps(
-                ListOp::MoveBefore { item, neighbour } | ListOp::MoveAfter { item, neighbour },
+                IndexOp::MoveBefore { item, neighbour } | IndexOp::MoveAfter { item, neighbour },
             ) => {
                 let from = list.index_of(item)?;
                 let neighbour = list.index_of(neighbour)?;
-                let is_after = matches!(op, BoardOp::Steps(ListOp::MoveAfter { .. }));
+                let is_after = matches!(op, BoardOp::Steps(IndexOp::MoveAfter { .. }));
                 shift(from, neighbour + usize::from(is_after) - usize::from(from < neighbour));
             }
-            BoardOp::Steps(ListOp::Push(value)) => self.steps.push(value),
-            BoardOp::Steps(ListOp::Insert(at, value)) => self.steps.insert(at, value),
-            BoardOp::Steps(ListOp::InsertBefore(item, value)) => {
+            BoardOp::Steps(IndexOp::Push(value)) => self.steps.push(value),
+            BoardOp::Steps(IndexOp::Insert(at, value)) => self.steps.insert(at, value),
+            BoardOp::Steps(IndexOp::InsertBefore(item, value)) => {
                 self.steps.insert(list.index_of(item)?, value);
             }
-            BoardOp::Steps(ListOp::InsertAfter(item, value)) => {
+            BoardOp::Steps(IndexOp::InsertAfter(item, value)) => {
                 self.steps.insert(list.index_of(item)? + 1, value);
             }
-            BoardOp::Steps(ListOp::Splice { index, remove, ref values }) => {
+            BoardOp::Steps(IndexOp::Splice { index, remove, ref values }) => {
                 self.steps.splice(index..index + remove, values.iter().copied());
             }
-            BoardOp::Steps(ListOp::Remove(at)) => _ = self.steps.remove(at),
-            BoardOp::Steps(ListOp::RemoveItem(item)) => _ = self.steps.remove(list.index_of(item)?),
+            BoardOp::Steps(IndexOp::Remove(at)) => _ = self.steps.remove(at),
+            BoardOp::Steps(IndexOp::RemoveItem(item)) => _ = self.steps.remove(list.index_of(item)?),
             BoardOp::Names(MapOp::Update(key, value)) => _ = self.names.insert(key, value),
             BoardOp::Names(MapOp::Remove(key)) => _ = self.names.remove(&key),
             _ => {}
@@ -157,7 +156,7 @@ pub fn edits(bytes: &[u8]) -> Outcome {
             1 => {
                 let other = states[1 - me].clone();
                 let before = value(&states[me]);
-                let fields = states[me].merge_reporting(&other);
+                let fields = states[me].merge_reporting(&other).map_err(|error| error.to_string())?;
                 ensure(!fields.is_empty() || value(&states[me]) == before, REPORTED)?;
             }
             _ => {

@@ -27,7 +27,7 @@ type Node = MixedReplica<Document<Board>>;
 
 struct Replicas {
     config: Config,
-    /// The node that behaves like an older release, without short digests.
+    /// The node that behaves like 0.1.4.
     older: Option<NodeId>,
     /// The most operations of one change, besides its increment.
     max_ops: usize,

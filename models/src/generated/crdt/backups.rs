@@ -2,12 +2,9 @@
 
 use std::mem::take;
 
-use quorate::crdt::Document;
-use quorate::crdt::sync::{AntiEntropy, Notice};
-use quorate::internal::versions::{CHUNKS, HOLDERS, RUNS, SEALS};
-use quorate::machine::Machine;
+use quorate::crdt::sync::Notice;
 
-use super::board::{Board, Boards, add};
+use super::board::{Boards, add};
 use super::{Dice, Generator, Run, record, repeat};
 
 const WITNESS: usize = 0;
@@ -18,7 +15,7 @@ const STRANDED: u16 = 1000;
 
 const REPORTED: &str = "a returning replica reports a dropped change";
 const RETAINED: &str = "a change that only a retired replica had outlives a pruning";
-const UNSENT: &str = "a restored node reports its dropped change beside an older peer";
+const UNSENT: &str = "a restored node reports its dropped change without the ends";
 
 pub(super) const RETURNS: Generator = Generator {
     claim: "a returning replica reports exactly the changes that a pruning drops",
@@ -40,11 +37,7 @@ fn return_after_prunings(dice: &mut Dice, run: &mut Run) {
     let is_epoch_known = dice.one_in(2);
     let is_stranded = !dice.one_in(3);
     let prunings = dice.pick(&[1, 1, 2, 3]);
-    // Without the ends, a replica trusts only the next pruning.
     let has_ends = dice.one_in(2);
-    if !has_ends {
-        network.peers[WITNESS].capabilities = CHUNKS.union(HOLDERS).union(SEALS).union(RUNS);
-    }
     let mut count = 0;
     if is_epoch_known {
         // A pruning retains the first epoch for the sum, and forgets the second.
@@ -72,6 +65,9 @@ fn return_after_prunings(dice: &mut Dice, run: &mut Run) {
         count += 1;
         assert!(count < 12, "a node prunes after two runs");
     }
+    if !has_ends {
+        network.lose_ends(WITNESS);
+    }
     if is_restored {
         network.peers[AUTHOR].disk = backup;
         network.options(AUTHOR).prune_after_epochs = 100;
@@ -83,10 +79,8 @@ fn return_after_prunings(dice: &mut Dice, run: &mut Run) {
     let is_retained = is_stranded && !is_epoch_known && prunings == 1;
     assert_eq!(network.count(WITNESS), count + if is_retained { STRANDED.into() } else { 0 });
     let is_lost = is_stranded && !is_retained;
-    let is_doubtful = (is_lost || is_epoch_known) && prunings > 1;
-    let is_reported = if has_ends { is_lost } else { is_doubtful };
-    // A node never trusts its own pruning, because it may have made that pruning without the disk that it now
-    // runs on. So without the ends, it also reports an entry that the pruning has only summed.
+    // Without the ends, a replica also reports an entry that a pruning has only summed.
+    let is_reported = is_lost || (is_epoch_known && !has_ends);
     let has_author_lost = restores_stranded && is_lost;
     let is_self_reported = has_author_lost || (is_restored && is_epoch_known && !has_ends);
     let has_reported = |node: usize| {
@@ -115,7 +109,6 @@ fn strand(network: &mut Boards) {
 
 /// The absent replica meets the witness first, which has the ends only from its disk.
 fn reunite(network: &mut Boards) {
-    network.peers[WITNESS].capabilities = AntiEntropy::<Document<Board>>::CAPABILITIES;
     network.peers[AUTHOR].is_cut_off = true;
     network.peers[ABSENT].is_cut_off = false;
     for node in [WITNESS, ABSENT] {

@@ -1,16 +1,17 @@
 //! One record for most generators, because each replicated type adds a copy of anti-entropy to the build.
 
-use quorate::crdt::{Crdt, Document, Fields, GCounter, List, LwwMap, LwwSet, MapOp, OrMap};
+use quorate::crdt::{Crdt, Document, Fields, GCounter, LwwMap, LwwSet, MapOp, OrMap};
 use quorate::id::NodeId;
 
+use crate::crdt::indexed::{IndexedList};
 use super::Network;
 
 #[derive(Clone, Debug, Default, PartialEq, Fields)]
 pub(super) struct Board {
     pub(super) views: OrMap<usize, GCounter>,
     pub(super) tags: LwwSet<usize>,
-    pub(super) lists: OrMap<usize, List<usize>>,
-    pub(super) texts: LwwMap<usize, List<usize>>,
+    pub(super) lists: OrMap<usize, IndexedList<usize>>,
+    pub(super) texts: LwwMap<usize, IndexedList<usize>>,
 }
 
 pub(super) type Boards = Network<Document<Board>>;

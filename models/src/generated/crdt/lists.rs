@@ -6,6 +6,7 @@ mod order;
 mod runs;
 mod strays;
 
+use crate::crdt::indexed;
 use super::{Dice, Generator, Run, record, repeat, replicas, sometimes};
 use group::{Group, NODES, Past, Step};
 
@@ -45,7 +46,7 @@ pub(super) const CLUSTERS: Generator = Generator {
 
 pub(super) const GARBAGE: Generator = Generator {
     claim: "a list stays small under load, and its garbage is collected at rest",
-    must_reach: &[clusters::UPGRADED],
+    must_reach: &[],
     run: |run| sometimes(run, 2, clusters::CHANGES, clusters::edit_under_load),
 };
 

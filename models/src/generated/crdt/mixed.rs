@@ -12,12 +12,9 @@ mod reference;
 mod rules;
 mod states;
 
-use quorate::crdt::{
-    AddWinsSet, BoundedCounter, Crdt, DisableWinsFlag, Document, EnableWinsFlag, Fields, GCounter, GSet,
-    List, LwwMap, LwwRegister, LwwSet, MaxRegister, MinRegister, MvRegister, OrMap, Plain, PnCounter,
-    RecordMap, RemoveWinsSet, TwoPhaseSet,
-};
+use quorate::crdt::{AddWinsSet, BoundedCounter, Crdt, DisableWinsFlag, Document, EnableWinsFlag, Fields, GCounter, GSet, LwwMap, LwwRegister, LwwSet, MaxRegister, MinRegister, MvRegister, OrMap, Plain, PnCounter, RecordMap, RemoveWinsSet, TwoPhaseSet};
 
+use crate::crdt::indexed::{IndexedList};
 use super::{Dice, Generator, Run, record, repeat, sometimes};
 use reference::{Editor, Part};
 use rules::Rules;
@@ -68,7 +65,7 @@ struct Card {
     added: AddWinsSet<u8>,
     grown: GSet<u8>,
     once: TwoPhaseSet<u8>,
-    items: List<u8>,
+    items: IndexedList<u8>,
     removed: RemoveWinsSet<u8>,
     timed: LwwSet<u8>,
     counts: LwwMap<u8, PnCounter>,

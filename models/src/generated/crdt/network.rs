@@ -6,8 +6,8 @@ use quorate::clock::Epoch;
 use quorate::config::Member;
 use quorate::crdt::DotStore;
 use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Config, Incarnation, Message, Notice, Request};
-use quorate::durable::{Image, Recover};
-use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::durable::{Image, Record, Recover};
+use quorate::id::{CellId, ClusterId, NodeId, RequestId};
 use quorate::ledger::{LedgerOf, Output};
 use quorate::machine::{Capabilities, Codec, Input, InputOf, Machine};
 use quorate::time::Time;
@@ -23,6 +23,10 @@ pub(super) fn encoded(value: &impl Serialize) -> Vec<u8> {
     bytes
 }
 
+pub(super) fn capabilities_of_0_1_4() -> Capabilities {
+    [16, 17, 18, 19, 22, 27].map(Capabilities::bit).into_iter().fold(Capabilities::NONE, Capabilities::union)
+}
+
 pub(super) fn incarnation(me: usize, nodes: usize) -> Incarnation {
     let config = Config::new(ClusterId(1), (0..nodes as u64).map(NodeId)).into();
     Incarnation { member: Member { me: NodeId(me as u64), config }, epoch: Epoch(1) }
@@ -35,10 +39,10 @@ pub(super) struct Peer<S: DotStore> {
     pub(super) machine: AntiEntropy<S>,
     pub(super) disk: Image<Cell<S>, Changes<S>>,
     pub(super) notices: Vec<Notice<S>>,
-    /// An old peer neither sends nor receives chunks or short digests.
+    /// Whether it runs 0.1.4, and so neither sends nor receives the shape of values.
     pub(super) is_old: bool,
-    /// What it reads, unless it is old.
-    pub(super) capabilities: Capabilities,
+    /// Without a codec, it sends no chunks and measures no bytes.
+    pub(super) has_codec: bool,
     /// Whether its messages, and those to it, are lost.
     pub(super) is_cut_off: bool,
     /// Whether its records wait for [`Network::write`].
@@ -81,7 +85,7 @@ impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
             disk: Image::default(),
             notices: Vec::new(),
             is_old: false,
-            capabilities: AntiEntropy::<S>::CAPABILITIES,
+            has_codec: true,
             is_cut_off: false,
             is_disk_hung: false,
         };
@@ -100,6 +104,13 @@ impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
         self.step(node, Input::Start);
     }
 
+    /// Restarts a node as after a crash between its last pruning and the record of the ends.
+    #[allow(dead_code, reason = "not every includer loses ends")]
+    pub(super) fn lose_ends(&mut self, node: usize) {
+        self.peers[node].disk.apply(Record::Remove { cell: CellId(5) }).unwrap();
+        self.restart(node);
+    }
+
     pub(super) fn change(&mut self, node: usize, op: S::Op) {
         self.step(node, Input::Request(Request::Change { id: ID, wall_ms: 0, op }));
     }
@@ -114,9 +125,9 @@ impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
     }
 
     pub(super) fn step(&mut self, node: usize, input: InputOf<AntiEntropy<S>>) {
-        let Peer { ledger, machine, is_old, is_disk_hung, .. } = &mut self.peers[node];
+        let Peer { ledger, machine, has_codec, is_disk_hung, .. } = &mut self.peers[node];
         let cx = ledger.context(self.now, || 0).with_encoding_check(|message| wire::check(message).is_ok());
-        machine.step(input, &mut if *is_old { cx } else { cx.with_codec(Codec::wire(self.max_bytes)) });
+        machine.step(input, &mut if *has_codec { cx.with_codec(Codec::wire(self.max_bytes)) } else { cx });
         let records = if *is_disk_hung { 0 } else { usize::MAX };
         self.write(node, records);
     }
@@ -146,11 +157,9 @@ impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
         if self.peers[from].is_cut_off || self.peers.get(to).is_none_or(|peer| peer.is_cut_off) {
             return;
         }
-        let is_old = self.peers[to].is_old
-            || self.peers[from].is_old && matches!(message, Message::Short(_) | Message::State { .. });
-        let peer = if is_old { Capabilities::NONE } else { self.peers[to].capabilities };
+        let is_old = self.peers[to].is_old || self.peers[from].is_old;
+        let peer = if is_old { capabilities_of_0_1_4() } else { AntiEntropy::<S>::CAPABILITIES };
         let Some(message) = AntiEntropy::for_peer(message, peer) else { return };
-        assert!(!is_old || matches!(message, Message::Exchange { .. }));
         let bytes = encoded(&message);
         assert!(bytes.len() <= self.max_bytes, "a message of {} bytes", bytes.len());
         self.sent += 1;
@@ -193,7 +202,7 @@ impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
         }
         for peer in &self.peers {
             assert!(encoded(peer.machine.state()) == encoded(self.peers[0].machine.state()));
-            assert!(!peer.notices.iter().any(|notice| matches!(notice, Notice::Rejected { .. })));
+            assert!(!peer.notices.iter().any(|notice| matches!(notice, Notice::Rejected { .. } | Notice::ChangedType { .. })));
             assert_eq!(
                 (peer.ledger.next_due(), peer.machine.check_durable_state(&peer.disk)),
                 (None, Ok(()))

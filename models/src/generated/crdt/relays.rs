@@ -131,7 +131,7 @@ impl Tree {
         self.pass(self.nodes, |from, to| from != emptied && to != emptied);
     }
 
-    /// An older release sends to all, relays nothing, and decodes no report.
+    /// One node runs an older release, and sends to all.
     fn mix_releases(&mut self, dice: &mut Dice) {
         for is_old in [true, false] {
             let node = dice.index(self.nodes);

@@ -2,14 +2,16 @@
 //!
 //! The reference is a *twin*: a replica of the newer release that joins the same changes.
 
-use quorate::crdt::{Crdt, Delta, Document, ListOp, MapOp, OrMap, Replica, SetOp};
+use quorate::crdt::{Crdt, Delta, Document, MapOp, OrMap, Replica, SetOp};
 
+use crate::crdt::indexed::IndexOp;
 use super::{Dice, Generator, Run, encoded, entries, received, replicas, sometimes};
 
 macro_rules! release {
     ($name:ident, variants: [$($variant:tt)*], fields: [$($field:tt)*]) => {
         mod $name {
-            use quorate::crdt::{AddWinsSet, Fields, GCounter, List, LwwRegister, MaxRegister, OrMap};
+            use quorate::crdt::{AddWinsSet, Fields, GCounter, LwwRegister, MaxRegister, OrMap};
+            use crate::crdt::indexed::{IndexedList};
 
             #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
             pub(super) enum Stage {
@@ -21,7 +23,7 @@ macro_rules! release {
             pub(super) struct Task {
                 pub(super) stage: LwwRegister<Stage>,
                 pub(super) furthest: MaxRegister<Stage>,
-                pub(super) log: List<Stage>,
+                pub(super) log: IndexedList<Stage>,
                 pub(super) visits: OrMap<Stage, GCounter>,
                 pub(super) seen: AddWinsSet<Stage>,
                 $($field)*
@@ -59,15 +61,15 @@ fn edit(dice: &mut Dice, keys: &[usize]) -> NewerOp {
         0 => return MapOp::Remove(dice.pick(keys)),
         1 | 2 => new::TaskOp::Stage(stage),
         3 => new::TaskOp::Furthest(stage),
-        4 | 5 => new::TaskOp::Log(ListOp::Push(stage)),
-        6 => new::TaskOp::Log(dice.pick(&[ListOp::Remove(0), ListOp::Move { from: 0, to: 1 }])),
+        4 | 5 => new::TaskOp::Log(IndexOp::Push(stage)),
+        6 => new::TaskOp::Log(dice.pick(&[IndexOp::Remove(0), IndexOp::Move { from: 0, to: 1 }])),
         7 => new::TaskOp::Visits(MapOp::Update(stage, 1)),
         8 => new::TaskOp::Visits(MapOp::Remove(stage)),
         9 | 10 => new::TaskOp::Seen(dice.pick(&[SetOp::Add(stage), SetOp::Add(stage), SetOp::Remove(stage)])),
         11 => new::TaskOp::Board(BoardOp::Views(dice.pick(&[MapOp::Update(inner, 1), MapOp::Remove(inner)]))),
         12 => new::TaskOp::Board(BoardOp::Tags(dice.pick(&[SetOp::Add(inner), SetOp::Remove(inner)]))),
         13 => new::TaskOp::Board(BoardOp::Lists(MapOp::Remove(inner))),
-        _ => new::TaskOp::Board(BoardOp::Lists(MapOp::Update(inner, ListOp::Push(1)))),
+        _ => new::TaskOp::Board(BoardOp::Lists(MapOp::Update(inner, IndexOp::Push(1)))),
     };
     MapOp::Update(dice.pick(keys), op)
 }
@@ -90,11 +92,11 @@ fn compare_releases(dice: &mut Dice, run: &mut Run) {
             0..=2 => write_as_older(&mut older, &mut twin, &mut veteran, dice.pick(keys), dice, run),
             3 => {
                 let mut merged = newer[0].clone();
-                merged.merge(&twin);
-                newer[0].join_patch(&received(&older.patch(newer[0].seen()).packed()));
+                merged.merge(&twin).unwrap();
+                newer[0].join_patch(&received(&older.patch(newer[0].seen()).packed())).unwrap();
                 assert!(newer[0] == merged, "a patch of the older release lacks nothing");
             }
-            4 => assert_eq!(older.merge_reporting(&received(&newer[1])), twin.merge_reporting(&newer[1])),
+            4 => assert_eq!(older.merge_reporting(&received(&newer[1])).unwrap(), twin.merge_reporting(&newer[1]).unwrap()),
             _ => {}
         }
         if deltas.len() > 4 {
@@ -110,8 +112,8 @@ fn compare_releases(dice: &mut Dice, run: &mut Run) {
     }
 
     for state in &newer {
-        older.merge(&received(state));
-        twin.merge(state);
+        older.merge(&received(state)).unwrap();
+        twin.merge(state).unwrap();
     }
     let before = logs(&twin);
     for _ in 0..3 {
@@ -159,10 +161,10 @@ fn write_as_older(
         }
         3 => {
             // The refusal undoes the removal, which the comparison of the bytes shows.
-            apply(vec![MapOp::Remove(key), update(old::TaskOp::Log(ListOp::Remove(0)))]);
+            apply(vec![MapOp::Remove(key), update(old::TaskOp::Log(IndexOp::Remove(0)))]);
         }
         _ => {
-            let task = apply(vec![update(old::TaskOp::Log(ListOp::Push(written)))]).unwrap();
+            let task = apply(vec![update(old::TaskOp::Log(IndexOp::Push(written)))]).unwrap();
             assert!(task.log.iter().eq(before.log.iter().chain([&read])), "a push overtakes no unknown item");
             if matches!(before.log.iter().next_back(), Some(new::Stage::Archived(_))) {
                 run.reach(HIDDEN);

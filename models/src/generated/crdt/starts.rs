@@ -14,7 +14,6 @@ const SHORT_BYTES: usize = 160;
 /// A receiver drops a transfer after so many intervals without a message.
 const ABANDONED_INTERVALS: usize = 120;
 
-const OLDER: &str = "a node prunes early beside an older member";
 const SUMMED: &str = "a node prunes early to sum its counters";
 
 pub(super) const DIGESTS: Generator = Generator {
@@ -25,8 +24,8 @@ pub(super) const DIGESTS: Generator = Generator {
 
 pub(super) const PRUNINGS: Generator = Generator {
     claim: "a node prunes exactly when its options say, and then retains few epochs",
-    must_reach: &[OLDER, SUMMED],
-    run: |run| repeat(run, 1, 40, |dice, run| if dice.one_in(5) { sum(dice, run) } else { prune(dice, run) }),
+    must_reach: &[SUMMED],
+    run: |run| repeat(run, 1, 40, |dice, run| if dice.one_in(5) { sum(dice, run) } else { prune(dice) }),
 };
 
 fn start_often(dice: &mut Dice, _: &mut Run) {
@@ -102,20 +101,19 @@ fn await_repair(network: &mut Boards) {
     assert_eq!(network.sent, sent, "no message follows a repair");
 }
 
-fn prune(dice: &mut Dice, run: &mut Run) {
+fn prune(dice: &mut Dice) {
     let nodes = 1 + dice.index(3);
     let author = nodes - 1;
     let has_older = nodes > 1 && !dice.one_in(3);
     let configured = if dice.one_in(2) { dice.pick(&[1, 2, 3, 5]) } else { Config::ADAPTIVE_PRUNING };
-    let max_bytes = if has_older { usize::MAX } else { dice.pick(&[300, usize::MAX]) };
+    let max_bytes = dice.pick(&[300, usize::MAX]);
     let mut network = Boards::configured(nodes, max_bytes, |config| {
         config.max_message_delay = None;
         config.max_log_entries = 4;
         config.prune_after_epochs = configured;
     });
     network.peers[0].is_old = has_older;
-    let is_early = has_older && configured == Config::ADAPTIVE_PRUNING;
-    let period = if is_early { MIN_EPOCHS } else { configured };
+    let period = configured;
     let runs = (3 * period + 1).min(MIN_EPOCHS + 2);
     for ended in 0..runs {
         network.run(author, add(1));
@@ -126,9 +124,6 @@ fn prune(dice: &mut Dice, run: &mut Run) {
         let deferred = if nodes == 1 { period } else { 0 };
         let epochs = network.board(0).seen().runs().len();
         assert!(epochs <= nodes + 1 + ended % period + deferred, "{epochs} epochs after {ended} runs");
-    }
-    if is_early {
-        run.reach(OLDER);
     }
 }
 
@@ -141,7 +136,7 @@ fn sum(dice: &mut Dice, run: &mut Run) {
     let ended = MIN_EPOCHS - usize::from(dice.one_in(5));
     let mut network = Boards::new(1, usize::MAX);
     // Without a codec, a large change costs less time.
-    network.peers[0].is_old = true;
+    network.peers[0].has_codec = false;
     for number in 0..ended {
         if number < ended - BUSY_RUNS {
             network.change(0, BoardOp::Tags(SetOp::Add(0)));

@@ -181,7 +181,7 @@ impl Places {
         is_valid.then_some(Self { heads, continuations })
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(in crate::crdt) fn is_empty(&self) -> bool {
         self.heads.is_empty() && self.continuations.is_empty()
     }
 

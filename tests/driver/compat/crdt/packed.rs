@@ -10,22 +10,23 @@
 use std::ops::Range;
 
 use quorate::crdt::sync::{Cell, Changes, STATE};
-use quorate::crdt::{Crdt, Document, ListOp};
+use quorate::crdt::{Crdt, Document};
 use quorate::driver::StoreReader;
 use quorate::durable::DurableState;
 use quorate::id::{LogId, NodeId};
 use serde::Serialize;
 
+use crate::indexed::{IndexOp};
 use super::{REPLICAS, Replica, Trip, TripOp, open, setup, stop};
 use crate::fixture::{Fixture, Network, ok, wait_until};
 
 type Reader = StoreReader<Cell<Document<Trip>>, Changes<Document<Trip>>>;
 
-fn insert(index: usize, stops: Range<u32>) -> Vec<ListOp<String>> {
-    stops.zip(index..).map(|(stop, index)| ListOp::Insert(index, stop.to_string())).collect()
+fn insert(index: usize, stops: Range<u32>) -> Vec<IndexOp<String>> {
+    stops.zip(index..).map(|(stop, index)| IndexOp::Insert(index, stop.to_string())).collect()
 }
 
-fn change(replica: &Replica, ops: Vec<ListOp<String>>) {
+fn change(replica: &Replica, ops: Vec<IndexOp<String>>) {
     ok(replica.change_all(ops.into_iter().map(TripOp::Stops)));
 }
 
@@ -51,8 +52,8 @@ fn write(fixture: &Fixture) {
     replicas.iter().for_each(stop);
 
     let offline = [
-        [vec![ListOp::Remove(10); 10], insert(30, 100..120)],
-        [vec![ListOp::Move { from: 30, to: 0 }], insert(0, 200..220)],
+        [vec![IndexOp::Remove(10); 10], insert(30, 100..120)],
+        [vec![IndexOp::Move { from: 30, to: 0 }], insert(0, 200..220)],
     ];
     for (me, ops) in REPLICAS.into_iter().zip(offline) {
         let replica = open(fixture, &Network::new(), me);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate::crdt::{List, ListOp};
+use quorate::crdt::List;
 use quorate::driver::crdt::SyncedCrdt;
 use quorate::id::NodeId;
 
@@ -21,8 +21,8 @@ fn a_splice_under_the_driver_replaces_what_was_read() {
         let nodes = sim.nodes(2, |boot| Ok(setup_of(boot).open::<List<char>>(boot.directory())?));
         let [ann, bob] = [1, 2].map(|id| nodes.get(NodeId(id)));
         let type_at_start = async |letters: &str| {
-            let op = ListOp::Splice { index: 0, remove: 0, values: letters.chars().collect() };
-            ann.call(async |text| text.change(op).await).await.unwrap().unwrap();
+            let ops = ann.call(async |text| text.read(|list| list.splice_ops(0..0, letters.chars()))).await;
+            ann.call(async |text| text.change_all(ops.unwrap().unwrap()).await).await.unwrap().unwrap();
             sim.sleep(Duration::from_secs(5)).await;
         };
         ann.started().await;

@@ -4,13 +4,14 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate::crdt::{DotStore, List, ListOp};
+use quorate::crdt::{DotStore};
 use quorate::driver::crdt::SyncedCrdt;
 use quorate::testing::simulation::{Boot, Simulation};
 
+use crate::indexed::{IndexedList, IndexOp};
 use super::setup_of;
 
-type Queue = SyncedCrdt<List<u64>>;
+type Queue = SyncedCrdt<IndexedList<u64>>;
 
 /// So many items pass through the queue in one change: enough to be packed, and for a bridge.
 const BATCH: usize = 20;
@@ -31,13 +32,13 @@ fn start(boot: &Boot) -> Result<Queue, Box<dyn std::error::Error>> {
 }
 
 /// Of the batch, only the last item remains. The indices are valid whatever arrives before the change.
-fn batch(list: &List<u64>, value: u64) -> Vec<ListOp<u64>> {
+fn batch(list: &IndexedList<u64>, value: u64) -> Vec<IndexOp<u64>> {
     if list.is_empty() {
-        return vec![ListOp::Push(value)];
+        return vec![IndexOp::Push(value)];
     }
-    let trail = (0..BATCH).flat_map(|_| [ListOp::Insert(1, value), ListOp::Remove(2)]);
-    let oldest = (LENGTH..list.len()).filter_map(|index| list.id(index)).map(ListOp::RemoveItem);
-    [ListOp::Insert(1, value)].into_iter().chain(trail).chain(oldest).collect()
+    let trail = (0..BATCH).flat_map(|_| [IndexOp::Insert(1, value), IndexOp::Remove(2)]);
+    let oldest = (LENGTH..list.len()).filter_map(|index| list.id(index)).map(IndexOp::RemoveItem);
+    [IndexOp::Insert(1, value)].into_iter().chain(trail).chain(oldest).collect()
 }
 
 /// The pairs of items, in the order in which some replica has shown them.
@@ -46,7 +47,7 @@ struct Orders(RefCell<BTreeSet<(u64, u64)>>);
 
 impl Orders {
     /// Returns the items, and the number of entries.
-    fn check(&self, list: &List<u64>) -> (Vec<u64>, usize) {
+    fn check(&self, list: &IndexedList<u64>) -> (Vec<u64>, usize) {
         let mut orders = self.0.borrow_mut();
         for (index, second) in list.iter().enumerate() {
             for first in list.range(..index) {

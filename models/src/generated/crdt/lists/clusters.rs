@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use quorate::crdt::sync::{Changes, Message};
-use quorate::crdt::{Document, ListOp, MapOp};
-use quorate::wire;
+use quorate::crdt::{MapOp};
 
-use super::super::board::{Board, BoardOp, Boards};
-use super::super::{at_most, encoded, entries};
+use crate::crdt::indexed::{IndexOp};
+use super::super::board::{BoardOp, Boards};
+use super::super::{at_most, entries};
 use super::group::TRAIL;
 use super::{Dice, Run};
 
@@ -16,9 +15,7 @@ pub(super) const CHANGES: usize = 60;
 /// The length of the list under load.
 const ITEMS: usize = 4;
 
-pub(super) const UPGRADED: &str = "a queue is compacted after the upgrade of a member";
-
-const fn update(key: usize, op: ListOp<usize>) -> BoardOp {
+const fn update(key: usize, op: IndexOp<usize>) -> BoardOp {
     BoardOp::Lists(MapOp::Update(key, op))
 }
 
@@ -34,7 +31,7 @@ pub(super) fn edit_under_faults(dice: &mut Dice, _: &mut Run) {
         config.prune_after_epochs = prune_after_epochs;
         config.fan_out = fan_out;
     });
-    network.change_all(1, [0, 1].map(|key| update(key, ListOp::Push(0))));
+    network.change_all(1, [0, 1].map(|key| update(key, IndexOp::Push(0))));
     network.settle();
     if dice.one_in(2) {
         let older = dice.index(nodes);
@@ -54,21 +51,9 @@ pub(super) fn edit_under_faults(dice: &mut Dice, _: &mut Run) {
             _ => network.deliver(1 + draw(4 * nodes)),
         }
         assert!(retains_orders(&network, &mut orders), "no two items swap");
-        check_last_message(&network);
     }
     network.settle();
     assert!(retains_orders(&network, &mut orders), "no two items swap");
-}
-
-/// An older release cannot decode a packed delta. Our older peers are only simulated, and would accept one.
-fn check_last_message(network: &Boards) {
-    if let Some((_, to, bytes)) = network.queue.back()
-        && network.peers[*to].is_old
-        && let Ok(Message::<Document<Board>>::Exchange { changes: Changes::Delta(delta), .. }) =
-            wire::decode(bytes)
-    {
-        assert!(encoded(&delta) == encoded(&delta.unpacked()), "an older release receives no packed delta");
-    }
 }
 
 /// Item 0 remains, because concurrent runs in an emptied list may swap.
@@ -77,15 +62,15 @@ fn edit_at_random(network: &mut Boards, node: usize, value: usize, draw: &mut im
     let list = network.board(node).lists.get(&key).unwrap();
     let index = draw(list.len() + 1);
     let ops = if list.get(index).is_some_and(|item| *item > 0) && draw(list.len()) > 0 {
-        vec![ListOp::Remove(index)]
+        vec![IndexOp::Remove(index)]
     } else if draw(4) == 0 {
         let length = [1, TRAIL][draw(2)];
-        let paste = ListOp::Splice { index, remove: 0, values: vec![value; length + 1] };
-        vec![paste, ListOp::Splice { index, remove: length, values: Vec::new() }]
+        let paste = IndexOp::Splice { index, remove: 0, values: vec![value; length + 1] };
+        vec![paste, IndexOp::Splice { index, remove: length, values: Vec::new() }]
     } else {
         let length = [0, 0, 0, 1, 1, TRAIL][draw(6)];
-        let trail = (0..length).flat_map(|_| [ListOp::Insert(index + 1, value), ListOp::Remove(index)]);
-        [ListOp::Insert(index, value)].into_iter().chain(trail).collect()
+        let trail = (0..length).flat_map(|_| [IndexOp::Insert(index + 1, value), IndexOp::Remove(index)]);
+        [IndexOp::Insert(index, value)].into_iter().chain(trail).collect()
     };
     network.change_all(node, ops.into_iter().map(|op| update(key, op)));
 }
@@ -118,13 +103,13 @@ impl Workload {
     fn change(self, number: usize, dice: &mut Dice) -> Vec<BoardOp> {
         let from = dice.index(ITEMS);
         let ops = match self {
-            Self::Queue => [ListOp::Push(number), ListOp::Remove(1)],
+            Self::Queue => [IndexOp::Push(number), IndexOp::Remove(1)],
             Self::Moves => {
-                [ListOp::Move { from, to: (from + 1) % ITEMS }, ListOp::Move { from, to: dice.index(ITEMS) }]
+                [IndexOp::Move { from, to: (from + 1) % ITEMS }, IndexOp::Move { from, to: dice.index(ITEMS) }]
             }
-            Self::Corrections => [ListOp::Insert(from, number), ListOp::Remove(from)],
+            Self::Corrections => [IndexOp::Insert(from, number), IndexOp::Remove(from)],
             Self::RemovedLists => {
-                let mut ops = vec![update(number + 1, ListOp::Push(0)); 4];
+                let mut ops = vec![update(number + 1, IndexOp::Push(0)); 4];
                 ops.push(BoardOp::Lists(MapOp::Remove(number + 1)));
                 return ops;
             }
@@ -134,18 +119,14 @@ impl Workload {
 }
 
 /// The replicas never agree during the load, which leaves about four entries of garbage with each change.
-pub(super) fn edit_under_load(dice: &mut Dice, run: &mut Run) {
+pub(super) fn edit_under_load(dice: &mut Dice, _: &mut Run) {
     let workload =
         dice.pick(&[Workload::Queue, Workload::Moves, Workload::Corrections, Workload::RemovedLists]);
     let mut network = Boards::configured(2, usize::MAX, |config| {
         config.collect_after_events = 16;
         config.max_message_delay = None;
     });
-    // An older member follows no bridge, and only bridges shorten a queue.
-    let has_older = dice.one_in(3);
-    let workload = if has_older { Workload::Queue } else { workload };
-    network.peers[1].is_old = has_older;
-    network.change_all(0, (0..ITEMS).map(|item| update(0, ListOp::Push(item))));
+    network.change_all(0, (0..ITEMS).map(|item| update(0, IndexOp::Push(item))));
     network.rest();
     let writer = dice.index(2);
     let size = |network: &Boards| entries(&network.board(1).lists);
@@ -162,15 +143,7 @@ pub(super) fn edit_under_load(dice: &mut Dice, run: &mut Run) {
     // A collection at rest is due after these events.
     network.change_all(writer, (0..4).flat_map(|_| Workload::RemovedLists.change(CHANGES, dice)));
     at_most(network.rest(), 8, "the intervals until the collections end");
-    if has_older {
-        assert!(size(&network) > 4 * CHANGES, "no bridge is built for an older member");
-        network.peers[1].is_old = false;
-        network.restart(1);
-        network.rest();
-        run.reach(UPGRADED);
-    } else {
-        at_most(most, 3 * CHANGES, &format!("the entries under {workload:?}"));
-    }
+    at_most(most, 3 * CHANGES, &format!("the entries under {workload:?}"));
     let limit = match workload {
         Workload::Corrections | Workload::RemovedLists => 2 * ITEMS,
         Workload::Queue => 2 * ITEMS + 2 * TRAIL,

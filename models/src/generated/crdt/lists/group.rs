@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use quorate::crdt::{Crdt, Delta, List, ListFollower, ListOp, Replica};
+use quorate::crdt::{Crdt, Delta, ListFollower, Replica};
 
+use super::indexed::{IndexedList, IndexOp};
 use super::replicas;
 
-type Numbers = Crdt<List<usize>>;
+type Numbers = Crdt<IndexedList<usize>>;
 /// Changes, by their numbers.
 pub(super) type Past = BTreeSet<usize>;
 /// An item, and those of its moves that a replica has. Together they name one position.
@@ -30,7 +31,7 @@ pub(super) enum Step {
 }
 
 struct Change {
-    delta: Delta<List<usize>>,
+    delta: Delta<IndexedList<usize>>,
     causes: Past,
     moved: Option<usize>,
 }
@@ -93,22 +94,22 @@ impl Group {
             Step::Insert(index) | Step::Trail(index, _) => {
                 let index = index % (len + 1);
                 expected.insert(index, value);
-                ops.push(ListOp::Insert(index, value));
+                ops.push(IndexOp::Insert(index, value));
                 if let Step::Trail(_, is_forwards) = step {
-                    let next = ListOp::Insert(index + usize::from(is_forwards), value);
-                    let previous = ListOp::Remove(index + usize::from(!is_forwards));
+                    let next = IndexOp::Insert(index + usize::from(is_forwards), value);
+                    let previous = IndexOp::Remove(index + usize::from(!is_forwards));
                     ops.extend([next, previous].into_iter().cycle().take(2 * TRAIL));
                 }
             }
             Step::Remove(index) if len > 0 => {
                 expected.remove(index % len);
-                ops.push(ListOp::Remove(index % len));
+                ops.push(IndexOp::Remove(index % len));
             }
             Step::Move(from, to) if len > 0 => {
                 let item = expected.remove(from % len);
                 expected.insert(to % len, item);
                 moved = Some(item);
-                ops.push(ListOp::Move { from: from % len, to: to % len });
+                ops.push(IndexOp::Move { from: from % len, to: to % len });
             }
             _ => return,
         }
@@ -141,7 +142,7 @@ impl Group {
         }
     }
 
-    fn publish(&mut self, at: usize, delta: Delta<List<usize>>, moved: Option<usize>) {
+    fn publish(&mut self, at: usize, delta: Delta<IndexedList<usize>>, moved: Option<usize>) {
         if !delta.is_empty() {
             let causes = self.nodes[at].past.clone();
             self.nodes[at].past.insert(self.changes.len());

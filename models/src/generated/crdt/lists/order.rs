@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::clock::Epoch;
-use quorate::crdt::{Crdt, ItemId, List, ListOp, Refusal, Replica};
+use quorate::crdt::{Crdt, ItemId, Refusal, Replica};
 use quorate::id::NodeId;
 
+use crate::crdt::indexed::{IndexedList, IndexOp};
 use super::{Dice, Run, record, replicas};
 
 type Key = Vec<(u8, usize, usize)>;
-type Numbers = Crdt<List<usize>>;
+type Numbers = Crdt<IndexedList<usize>>;
 
 /// The most items that a splice removes from the reference, or inserts. `runs.rs` makes longer splices.
 const MAX_SPLICED: usize = 3;
@@ -50,7 +51,7 @@ impl Fugue {
         author: usize,
         number: usize,
         draw: &mut impl FnMut(usize) -> usize,
-    ) -> Vec<ListOp<usize>> {
+    ) -> Vec<IndexOp<usize>> {
         let gap = draw(ids.len() + 1);
         let left = ids[..gap].last().copied();
         let right = ids.get(gap).copied();
@@ -61,14 +62,14 @@ impl Fugue {
             for (offset, value) in values.iter().enumerate() {
                 self.insert(gap + offset, author, *value, *value);
             }
-            return vec![ListOp::Splice { index: gap, remove, values }];
+            return vec![IndexOp::Splice { index: gap, remove, values }];
         }
         if ids.is_empty() || draw(3) == 0 {
             self.insert(gap, author, number, number);
-            let mut ops = vec![ListOp::Insert(gap, number)];
-            ops.push(ListOp::Splice { index: gap, remove: 0, values: vec![number] });
-            ops.extend(left.map(|left| ListOp::InsertAfter(left, number)));
-            ops.push(right.map_or(ListOp::Push(number), |right| ListOp::InsertBefore(right, number)));
+            let mut ops = vec![IndexOp::Insert(gap, number)];
+            ops.push(IndexOp::Splice { index: gap, remove: 0, values: vec![number] });
+            ops.extend(left.map(|left| IndexOp::InsertAfter(left, number)));
+            ops.push(right.map_or(IndexOp::Push(number), |right| IndexOp::InsertBefore(right, number)));
             return ops;
         }
         let from = draw(ids.len());
@@ -76,16 +77,16 @@ impl Fugue {
         let value = self.values()[from];
         if draw(3) == 0 {
             self.removed.insert(value);
-            let splice = ListOp::Splice { index: from, remove: 1, values: Vec::new() };
-            return vec![ListOp::Remove(from), ListOp::RemoveItem(item), splice];
+            let splice = IndexOp::Splice { index: from, remove: 1, values: Vec::new() };
+            return vec![IndexOp::Remove(from), IndexOp::RemoveItem(item), splice];
         }
         let to = ids[..gap].iter().filter(|other| **other != item).count();
         if to != from {
             self.insert(gap, author, number, value);
         }
-        let mut ops = vec![ListOp::Move { from, to }, ListOp::MoveItem { item, to }];
-        ops.extend(left.map(|neighbour| ListOp::MoveAfter { item, neighbour }));
-        ops.extend(right.map(|neighbour| ListOp::MoveBefore { item, neighbour }));
+        let mut ops = vec![IndexOp::Move { from, to }, IndexOp::MoveItem { item, to }];
+        ops.extend(left.map(|neighbour| IndexOp::MoveAfter { item, neighbour }));
+        ops.extend(right.map(|neighbour| IndexOp::MoveBefore { item, neighbour }));
         ops
     }
 
@@ -115,7 +116,7 @@ pub(super) fn edit_concurrently(dice: &mut Dice, _: &mut Run) {
         let author = draw(3);
         let (list, fugue) = &mut copies[author];
         if draw(3) == 0 {
-            list.merge(&other);
+            list.merge(&other).unwrap();
             fugue.merge(theirs);
         }
         if draw(30) == 0 {
@@ -130,7 +131,7 @@ pub(super) fn edit_concurrently(dice: &mut Dice, _: &mut Run) {
         }
         if draw(10) == 0 {
             let mut undone = fugue.clone().edit(&ids, author, value, &mut draw);
-            undone.push(ListOp::Remove(usize::MAX));
+            undone.push(IndexOp::Remove(usize::MAX));
             assert_eq!(list.apply_all(&mut authors[author], undone), Err(Refusal::OutOfRange));
         }
         let ops = fugue.edit(&ids, author, value, &mut draw);
@@ -147,7 +148,7 @@ pub(super) fn edit_concurrently(dice: &mut Dice, _: &mut Run) {
 
 /// `op` must be rejected with `refusal`, or else succeed without an effect.
 #[track_caller]
-fn expect_no_change(list: &mut Numbers, author: &mut Replica, op: &ListOp<usize>, refusal: Option<Refusal>) {
+fn expect_no_change(list: &mut Numbers, author: &mut Replica, op: &IndexOp<usize>, refusal: Option<Refusal>) {
     let before = list.clone();
     record(op);
     let result = list.apply(author, op.clone()).inspect_err(record);
@@ -164,14 +165,14 @@ fn edit_out_of_range(list: &mut Numbers, author: &mut Replica, draw: &mut impl F
     let too_many = [len - index + 1, usize::MAX][draw(2)];
     let values = vec![0; draw(3)];
     let mut ops = vec![
-        ListOp::Insert(no_gap, 0),
-        ListOp::Remove(no_item),
-        ListOp::Move { from: no_item, to: [index, no_item][draw(2)] },
-        ListOp::Move { from: index, to: no_item },
-        ListOp::Splice { index: no_gap, remove: draw(2), values: values.clone() },
-        ListOp::Splice { index, remove: too_many, values: values.clone() },
+        IndexOp::Insert(no_gap, 0),
+        IndexOp::Remove(no_item),
+        IndexOp::Move { from: no_item, to: [index, no_item][draw(2)] },
+        IndexOp::Move { from: index, to: no_item },
+        IndexOp::Splice { index: no_gap, remove: draw(2), values: values.clone() },
+        IndexOp::Splice { index, remove: too_many, values: values.clone() },
     ];
-    ops.extend(list.id(index).map(|item| ListOp::MoveItem { item, to: no_item }));
+    ops.extend(list.id(index).map(|item| IndexOp::MoveItem { item, to: no_item }));
     for op in &ops {
         expect_no_change(list, author, op, Some(Refusal::OutOfRange));
     }
@@ -188,23 +189,23 @@ fn edit_absent_items(
     draw: &mut impl FnMut(usize) -> usize,
 ) {
     let mut other_list = Numbers::default();
-    let _ = other_list.apply(&mut Replica::new(NodeId(9), Epoch(9)), ListOp::Push(0)).unwrap();
+    let _ = other_list.apply(&mut Replica::new(NodeId(9), Epoch(9)), IndexOp::Push(0)).unwrap();
     let foreign = other_list.id(0).unwrap();
     let Some(present) = list.id(draw(list.len() + 1)) else { return };
     for op in [
-        ListOp::InsertBefore(foreign, 0),
-        ListOp::InsertAfter(foreign, 0),
-        ListOp::MoveBefore { item: present, neighbour: foreign },
-        ListOp::MoveAfter { item: present, neighbour: foreign },
+        IndexOp::InsertBefore(foreign, 0),
+        IndexOp::InsertAfter(foreign, 0),
+        IndexOp::MoveBefore { item: present, neighbour: foreign },
+        IndexOp::MoveAfter { item: present, neighbour: foreign },
     ] {
         expect_no_change(list, author, &op, Some(Refusal::UnknownNeighbour));
     }
     let item = absent.get(draw(absent.len() + 1)).copied().unwrap_or(foreign);
     for op in [
-        ListOp::RemoveItem(item),
-        ListOp::MoveItem { item, to: 0 },
-        ListOp::MoveBefore { item, neighbour: present },
-        ListOp::MoveAfter { item, neighbour: present },
+        IndexOp::RemoveItem(item),
+        IndexOp::MoveItem { item, to: 0 },
+        IndexOp::MoveBefore { item, neighbour: present },
+        IndexOp::MoveAfter { item, neighbour: present },
     ] {
         expect_no_change(list, author, &op, None);
     }
@@ -214,22 +215,21 @@ fn edit_absent_items(
 pub(super) fn edit_beside_a_removed_item(dice: &mut Dice, _: &mut Run) {
     let mut draw = |below| dice.index(below);
     let [mut ann] = replicas();
-    ann.expect_older_collectors(draw(2) == 0);
     let mut list = Numbers::default();
-    let _ = list.apply_all(&mut ann, (0..5).map(|value| ListOp::Insert(draw(value + 1), value))).unwrap();
-    let _ = list.apply(&mut ann, ListOp::Move { from: draw(5), to: draw(5) }).unwrap();
+    let _ = list.apply_all(&mut ann, (0..5).map(|value| IndexOp::Insert(draw(value + 1), value))).unwrap();
+    let _ = list.apply(&mut ann, IndexOp::Move { from: draw(5), to: draw(5) }).unwrap();
     let mut expected: Vec<ItemId> = (0..5).map(|index| list.id(index).unwrap()).collect();
     let neighbour = expected[draw(5)];
     let mut copy = list.clone();
-    copy.join(&list.apply(&mut ann, ListOp::RemoveItem(neighbour)).unwrap());
+    copy.join(&list.apply(&mut ann, IndexOp::RemoveItem(neighbour)).unwrap());
     for value in 5..20 {
         let moved = list.id(draw(2 * list.len()));
         let is_after = draw(2) == 0;
         let op = match (moved, is_after) {
-            (None, false) => ListOp::InsertBefore(neighbour, value),
-            (None, true) => ListOp::InsertAfter(neighbour, value),
-            (Some(item), false) => ListOp::MoveBefore { item, neighbour },
-            (Some(item), true) => ListOp::MoveAfter { item, neighbour },
+            (None, false) => IndexOp::InsertBefore(neighbour, value),
+            (None, true) => IndexOp::InsertAfter(neighbour, value),
+            (Some(item), false) => IndexOp::MoveBefore { item, neighbour },
+            (Some(item), true) => IndexOp::MoveAfter { item, neighbour },
         };
         let reported = copy.join_reporting(&list.apply(&mut ann, op).unwrap());
         let item = moved.unwrap_or_else(|| reported[0]);
@@ -246,7 +246,6 @@ pub(super) fn edit_beside_a_removed_item(dice: &mut Dice, _: &mut Run) {
 pub(super) fn splice_after_other_edits(dice: &mut Dice, _: &mut Run) {
     let mut draw = |below| dice.index(below);
     let [mut ann, mut bob] = replicas();
-    ann.expect_older_collectors(draw(2) == 0);
     let mut list = Numbers::default();
     let mut new_values = 0..;
     for _ in 0..20 {
@@ -261,7 +260,7 @@ pub(super) fn splice_after_other_edits(dice: &mut Dice, _: &mut Run) {
         for value in new_values.by_ref().take(draw(4)) {
             let index = [start.min(there.len()), draw(there.len() + 1)][draw(2)];
             let removes = index < there.len() && draw(3) == 0;
-            let op = if removes { ListOp::Remove(index) } else { ListOp::Insert(index, value) };
+            let op = if removes { IndexOp::Remove(index) } else { IndexOp::Insert(index, value) };
             list.join(&there.apply(&mut bob, op).unwrap());
         }
         let _ = list.apply_all(&mut ann, ops).unwrap();
@@ -306,10 +305,10 @@ pub(super) fn edit_during_collections(dice: &mut Dice, _: &mut Run) {
             let index = draw(model.len() + 1);
             let op = if index < model.len() && draw(3) > 0 {
                 model.remove(index);
-                ListOp::Remove(index)
+                IndexOp::Remove(index)
             } else {
                 model.insert(index, value);
-                ListOp::Insert(index, value)
+                IndexOp::Insert(index, value)
             };
             here.join(&there.apply(&mut bob, op).unwrap());
             assert!(

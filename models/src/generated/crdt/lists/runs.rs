@@ -1,12 +1,13 @@
 //! Lists as runs: their packed form, short patches, and reports with indices.
 
-use quorate::crdt::{Crdt, Delta, List, ListFollower, ListOp, MapOp, OrMap, Replica};
+use quorate::crdt::{Crdt, Delta, ListFollower, MapOp, OrMap, Replica};
 
+use crate::crdt::indexed::{IndexedList, IndexOp};
 use super::super::{encoded, received};
 use super::{Dice, Run, replicas};
 
-type Numbers = Crdt<List<usize>>;
-type Lists = Crdt<OrMap<usize, List<usize>>>;
+type Numbers = Crdt<IndexedList<usize>>;
+type Lists = Crdt<OrMap<usize, IndexedList<usize>>>;
 
 pub(super) fn split_runs(dice: &mut Dice, _: &mut Run) {
     let mut draw = |below| dice.index(below);
@@ -15,15 +16,13 @@ pub(super) fn split_runs(dice: &mut Dice, _: &mut Run) {
     let mut deltas = Vec::new();
     for _ in 0..10 {
         let at = draw(3);
-        states[at].merge(&states[draw(3)].clone());
+        states[at].merge(&states[draw(3)].clone()).unwrap();
         let mut model: Vec<usize> = states[at].iter().copied().collect();
         let start = draw(model.len() + 1);
         let removed = draw(40).min(model.len() - start);
         let typed = draw(100);
         model.splice(start..start + removed, start..start + typed);
         let values = start..start + typed;
-        let has_older_collectors = draw(2) == 0;
-        authors[at].expect_older_collectors(has_older_collectors);
         let list = &mut states[at];
         if draw(3) == 0 {
             let ops = list.splice_ops(start..start + removed, values).unwrap();
@@ -32,13 +31,12 @@ pub(super) fn split_runs(dice: &mut Dice, _: &mut Run) {
             // Earlier releases can join a splice only because it has the delta of the single operations.
             let actor = authors[at].actor();
             let mut twin_author = Replica::resumed(actor, list.seen().last(actor));
-            twin_author.expect_older_collectors(has_older_collectors);
             let mut twin = list.clone();
-            let insertions = values.clone().map(|index| ListOp::Insert(index, index));
-            let singles = vec![ListOp::Remove(start); removed].into_iter().chain(insertions);
+            let insertions = values.clone().map(|index| IndexOp::Insert(index, index));
+            let singles = vec![IndexOp::Remove(start); removed].into_iter().chain(insertions);
             let expected = twin.apply_all(&mut twin_author, singles).unwrap();
 
-            let splice = ListOp::Splice { index: start, remove: removed, values: values.collect() };
+            let splice = IndexOp::Splice { index: start, remove: removed, values: values.collect() };
             let delta = list.apply(&mut authors[at], splice).unwrap();
             assert!(
                 *list == twin && encoded(&delta) == encoded(&expected),
@@ -64,7 +62,7 @@ pub(super) fn split_runs(dice: &mut Dice, _: &mut Run) {
             "a view follows the list"
         );
     }
-    states[0].merge(&shuffled);
+    states[0].merge(&shuffled).unwrap();
     assert!(states[0].iter().eq(&view), "a view follows the list");
 }
 
@@ -94,8 +92,8 @@ pub(super) fn join_patches(dice: &mut Dice, _: &mut Run) {
             2..=4 => {
                 // The patch may be meant for a replica that has less.
                 let base = twin.seen().intersection(states[third].seen());
-                states[at].join_patch(&states[from].patch(&base));
-                twin.merge(&states[from]);
+                states[at].join_patch(&states[from].patch(&base)).unwrap();
+                twin.merge(&states[from]).unwrap();
                 assert!(states[at] == twin, "a patch has the effect of a merge");
             }
             5 => {
@@ -105,18 +103,18 @@ pub(super) fn join_patches(dice: &mut Dice, _: &mut Run) {
                 let has_base = base.difference(twin.seen()).is_empty();
                 assert_eq!(patch.follows(&twin), has_base, "a patch follows the states that have its base");
                 if has_base {
-                    twin.merge(&states[from]);
+                    twin.merge(&states[from]).unwrap();
                 }
-                states[at].join_patch(&patch);
+                states[at].join_patch(&patch).unwrap();
                 assert!(states[at] == twin, "a patch is joined exactly if it follows");
             }
             _ => {
                 // Only a long state is saved with its latest changes, so splices insert the longest numbers.
                 let ops = [(); 2].map(|()| match draw(4) {
-                    0 => ListOp::Push(0),
-                    1 => ListOp::Remove(0),
+                    0 => IndexOp::Push(0),
+                    1 => IndexOp::Remove(0),
                     _ => {
-                        ListOp::Splice { index: draw(2), remove: draw(3), values: vec![usize::MAX; draw(20)] }
+                        IndexOp::Splice { index: draw(2), remove: draw(3), values: vec![usize::MAX; draw(20)] }
                     }
                 });
                 let ops = ops.map(|op| MapOp::Update(draw(2), op));

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use quorate::crdt::sync::Notice;
-use quorate::crdt::{Crdt, Document, ListOp, MapOp};
+use quorate::crdt::{Crdt, Document, MapOp};
 use quorate::durable::Record;
 use quorate::id::LogId;
 
+use crate::crdt::indexed::{IndexOp};
 use super::super::board::{Board, BoardOp, Boards};
 use super::{Dice, Run};
 
@@ -35,10 +36,10 @@ impl Side {
                 let item = first_item + ops.len();
                 if inserts {
                     self.items.insert(start + offset, item);
-                    ops.push(ListOp::Insert(start + offset, item));
+                    ops.push(IndexOp::Insert(start + offset, item));
                 } else if start < self.items.len() {
                     self.removed.insert(self.items.remove(start));
-                    ops.push(ListOp::Remove(start));
+                    ops.push(IndexOp::Remove(start));
                 }
             }
             if may_move && !self.items.is_empty() && dice.one_in(4) {
@@ -46,7 +47,7 @@ impl Side {
                 let item = self.items.remove(from);
                 self.items.insert(to, item);
                 self.moved.insert(item);
-                ops.push(ListOp::Move { from, to });
+                ops.push(IndexOp::Move { from, to });
             }
         }
         ops.into_iter().map(|op| BoardOp::Texts(MapOp::Update(0, op))).collect()

@@ -1,12 +1,11 @@
 //! Anti-entropy with options that differ between nodes and between starts, under late messages, hung disks and crashes.
 //! Meanwhile a new member may join. With the lowest id, it takes over the collections.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::mem::{replace, swap, take};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::clock::Epoch;
 use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Config, Digest, Generation, Notice, Request};
 use quorate::crdt::{Document, Refusal};
 use quorate::durable::{Image, Record, Recover};
@@ -26,7 +25,6 @@ pub(super) const JOINED: &str = "a new member writes in a group that collects";
 pub(super) const RESTORED: &str = "a backup is restored beside an older release, in a group that prunes";
 
 type Store = Document<Shop>;
-type Generations = BTreeMap<NodeId, Generation>;
 
 #[derive(Clone, Copy)]
 struct Hazards {
@@ -90,7 +88,7 @@ pub(super) fn run(dice: &mut Dice, run: &mut Run) {
         hazards,
         late: Vec::new(),
         backups: Vec::new(),
-        losses: Losses { authored: vec![0; nodes], may_lack_ends: false },
+        may_lack_ends: false,
         has_restored_beside_older: false,
         newcomer,
         admission: None,
@@ -132,10 +130,10 @@ struct Application {
     acknowledged: ChangeSet,
     /// The changes of the state that the next one may drop.
     outdated: ChangeSet,
+    /// The changes of all lost states that were reported. Nobody dismisses them.
+    reported: ChangeSet,
     /// The latest digest that did not wait for the disk. Other nodes may rely on it.
     promised: Digest,
-    /// The prunings that `copy` has gone through. Maintained only in runs that may drop changes.
-    generations: Generations,
 }
 
 impl Application {
@@ -147,44 +145,17 @@ impl Application {
             unanswered: BTreeSet::new(),
             acknowledged: 0,
             outdated: 0,
+            reported: 0,
             promised: machine.digest(),
-            generations: machine.digest().generations,
         }
     }
 
-    /// Follows the prunings in `changes`, and returns the earlier ones.
-    fn follow_prunings(&mut self, changes: &Changes<Store>) -> Generations {
-        let Changes::State(snapshot) = changes else { return self.generations.clone() };
-        // The fields of a snapshot are private, so we read its prunings from its encoding.
-        let (_, prunings): (State, BTreeMap<NodeId, (Generation, BTreeSet<Epoch>)>) = received(snapshot);
-        let generations = prunings.into_iter().map(|(node, (generation, _))| (node, generation));
-        replace(&mut self.generations, generations.collect())
-    }
-
-    /// Besides the changes that were reported as outdated, only the `unreported` ones may be dropped.
-    fn join(&mut self, changes: &Changes<Store>, unreported: ChangeSet) {
-        let droppable = take(&mut self.outdated) | unreported;
+    /// Only the changes that were reported as outdated may be dropped.
+    fn join(&mut self, changes: &Changes<Store>) {
+        let droppable = take(&mut self.outdated);
         let required = (changes_of(&self.copy) & !droppable) | self.acknowledged;
         changes.join_into(&mut self.copy);
         assert_eq!(required & !changes_of(&self.copy), 0, "changes are dropped, or count twice");
-    }
-}
-
-/// The documented limits of the report of dropped changes: see "Backups" in `crdt::sync`.
-struct Losses {
-    /// For each node, the changes that it has made in all of its runs.
-    authored: Vec<ChangeSet>,
-    /// Whether a pruning may arrive without the ends of its epochs, because of a crash or an older release.
-    may_lack_ends: bool,
-}
-
-impl Losses {
-    /// The changes that `node` may drop without a report when it goes from the prunings `before` to `after`.
-    /// Without the ends, it trusts another node that is exactly one pruning ahead.
-    fn unreported(&self, node: usize, before: &Generations, after: &Generations) -> ChangeSet {
-        let number = |all: &Generations, of: usize| all.get(&NodeId(of as u64)).map_or(0, Generation::number);
-        let is_trusted = |of| self.may_lack_ends && of != node && number(after, of) == number(before, of) + 1;
-        (0..self.authored.len()).filter(|of| is_trusted(*of)).fold(0, |all, of| all | self.authored[of])
     }
 }
 
@@ -195,7 +166,8 @@ struct Cluster {
     hazards: Hazards,
     late: Vec<(usize, usize, Vec<u8>)>,
     backups: Vec<(usize, Disk)>,
-    losses: Losses,
+    /// Whether a crash has lost the ends of a pruning, so that a replica may report a loss that is none.
+    may_lack_ends: bool,
     has_restored_beside_older: bool,
     /// The node that is in no configuration of the others.
     newcomer: Option<usize>,
@@ -341,7 +313,6 @@ impl Cluster {
             }
             Ok(change) => {
                 self.reference.changes.push(change);
-                self.losses.authored[node] |= id.0;
                 application.unanswered.insert(id.0);
                 assert!(application.unanswered.len() <= peer.run.member.config.max_unwritten);
             }
@@ -367,19 +338,19 @@ impl Cluster {
     fn restart(&mut self, node: usize, draw: Draw<'_>) {
         self.network.write(node, draw(4));
         self.observe(node);
-        self.losses.may_lack_ends |= self.awaits_only_ends(node);
+        self.may_lack_ends |= self.awaits_only_ends(node);
         self.start_wrongly(node, draw);
         self.backups.push((node, self.network.peers[node].disk.clone()));
         let application = &self.applications[node];
-        let mut shown = changes_of(&application.copy) & !application.outdated;
+        let shown = changes_of(&application.copy);
         let promised = application.promised.clone();
-        let generations = application.generations.clone();
+        let undismissed = application.reported;
         self.start(node, draw);
-        if self.hazards.may_drop_changes() {
-            // A pruning can be durable before its notice is released.
-            shown &= !self.losses.unreported(node, &generations, &self.applications[node].generations);
-        }
-        assert_eq!(shown & !changes_of(&self.applications[node].copy), 0, "a crash loses changes");
+        // A pruning can be durable before its notice is released. The start must then report what it dropped.
+        let Application { copy, reported, .. } = &self.applications[node];
+        let reported = if self.hazards.may_drop_changes() { *reported } else { 0 };
+        assert_eq!(shown & !changes_of(copy) & !reported, 0, "a crash loses changes without a report");
+        assert_eq!(undismissed & !self.applications[node].reported, 0, "a crash loses a reported state");
         let found = &self.applications[node].promised;
         let has_decisions = promised.decisions.iter().all(|(of, it)| found.decisions.get(of) >= Some(it));
         let has_prunings = promised.generations.iter().all(|(of, it)| found.generations.get(of) >= Some(it));
@@ -427,16 +398,20 @@ impl Cluster {
 
     fn start(&mut self, node: usize, draw: Draw<'_>) {
         self.hazards.configure(self.network.options(node), draw);
-        // An older release sends whole digests and states in one piece, so it needs unlimited messages.
-        let may_be_older = self.network.max_bytes == usize::MAX;
         let peer = &mut self.network.peers[node];
-        peer.is_old = may_be_older && draw(3) == 0;
-        // It passes on no ends of epochs. That matters only if a pruning has not waited for some disk.
-        self.losses.may_lack_ends |= peer.is_old && (self.hazards.retires || self.hazards.restores);
+        peer.is_old = draw(3) == 0;
         peer.is_disk_hung = false;
         self.network.restart(node);
         self.ended[node] |= self.applications[node].acknowledged;
         self.applications[node] = Application::new(&self.network.peers[node].machine);
+        // These reports are from earlier runs, so they allow no further loss.
+        let application = &mut self.applications[node];
+        let is_repeated = |notice: &mut Notice<Store>| matches!(notice, Notice::Outdated { .. });
+        for notice in self.network.peers[node].notices.extract_if(.., is_repeated) {
+            if let Notice::Outdated { state, .. } = notice {
+                application.reported |= changes_of(&state);
+            }
+        }
         self.observe(node);
     }
 
@@ -453,12 +428,7 @@ impl Cluster {
             record(&notice);
             match notice {
                 Notice::Restored { state } => application.copy = state,
-                Notice::Joined { changes } if self.hazards.may_drop_changes() => {
-                    let before = application.follow_prunings(&changes);
-                    let unreported = self.losses.unreported(node, &before, &application.generations);
-                    application.join(&changes, unreported);
-                }
-                Notice::Joined { changes } => application.join(&changes, 0),
+                Notice::Joined { changes } => application.join(&changes),
                 Notice::Members { .. }
                 | Notice::Changed { id: ID }
                 | Notice::Refused { id: ID, reason: Refusal::Full } => {}
@@ -467,12 +437,13 @@ impl Cluster {
                     assert_ne!(changes_of(&application.copy) & id.0, 0, "an answer precedes its change");
                     application.acknowledged |= id.0;
                 }
-                Notice::Outdated { state } if self.hazards.may_drop_changes() => {
+                Notice::Outdated { state, .. } if self.hazards.may_drop_changes() => {
                     assert_eq!(state, application.copy);
                     application.outdated = changes_of(&state);
+                    application.reported |= application.outdated;
                 }
                 // The report is then a precaution, and no change may be dropped.
-                Notice::Outdated { state } if self.losses.may_lack_ends => {
+                Notice::Outdated { state, .. } if self.may_lack_ends => {
                     assert_eq!(state, application.copy);
                 }
                 // The admission reaches some members later than the new one does.

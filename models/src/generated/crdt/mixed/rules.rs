@@ -2,13 +2,10 @@
 
 use std::fmt::Debug;
 
-use quorate::crdt::{
-    AddWinsSet, BoundedCounter, BoundedOp, DisableWinsFlag, DotStore, EnableWinsFlag, GSet, List, ListOp,
-    LwwMap, LwwRegister, LwwSet, MapOp, MaxRegister, MinRegister, MvRegister, OrMap, PnCounter, RecordMap,
-    RecordMapOp, Refusal, RemoveWinsSet, SetOp, TwoPhaseSet,
-};
+use quorate::crdt::{AddWinsSet, BoundedCounter, BoundedOp, DisableWinsFlag, DotStore, EnableWinsFlag, GSet, LwwMap, LwwRegister, LwwSet, MapOp, MaxRegister, MinRegister, MvRegister, OrMap, PnCounter, RecordMap, RecordMapOp, Refusal, RemoveWinsSet, SetOp, TwoPhaseSet};
 use quorate::id::NodeId;
 
+use crate::crdt::indexed::{IndexedList, IndexOp};
 use super::record;
 use super::reference::{Editor, Part, sorted};
 
@@ -224,13 +221,13 @@ set!(TwoPhaseSet, all_enable, |editor| {
 });
 
 /// Judges which items exist. `lists/order.rs` has the reference for their order.
-impl Rules for List<u8> {
-    fn edit(editor: &mut Editor<'_>) -> ListOp<u8> {
+impl Rules for IndexedList<u8> {
+    fn edit(editor: &mut Editor<'_>) -> IndexOp<u8> {
         let len = editor.part().writes.len();
         if len > 1 && editor.draw(2) == 0 {
             let to = editor.draw(len + 1);
             editor.refuse_if(to == len, Refusal::OutOfRange);
-            return ListOp::Move { from: editor.draw(len), to };
+            return IndexOp::Move { from: editor.draw(len), to };
         }
         if editor.draw(3) == 0 {
             // We don't know the order, so a splice that is in range removes either all items or none.
@@ -242,11 +239,11 @@ impl Rules for List<u8> {
             }
             let values: Vec<u8> = (0..editor.draw(4)).map(|_| editor.byte(u8::MAX)).collect();
             values.iter().for_each(|value| editor.add(number(value)));
-            return ListOp::Splice { index, remove, values };
+            return IndexOp::Splice { index, remove, values };
         }
         let value = editor.byte(u8::MAX);
         editor.add(value.into());
-        ListOp::Insert(editor.draw(len + 1), value)
+        IndexOp::Insert(editor.draw(len + 1), value)
     }
 
     fn check(&self, part: &Part) {

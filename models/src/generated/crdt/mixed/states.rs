@@ -150,9 +150,9 @@ impl Group {
             reported.extend(state.join_reporting(missing[draw(missing.len())]));
         }
         reported.extend(match draw(4) {
-            0 => state.merge_reporting(&sender.state),
-            1 => state.join_patch_reporting(&sender.state.patch(state.seen())),
-            2 => state.join_patch_reporting(&received(&sender.state.patch(twin.seen()).packed())),
+            0 => state.merge_reporting(&sender.state).unwrap(),
+            1 => state.join_patch_reporting(&sender.state.patch(state.seen())).unwrap(),
+            2 => state.join_patch_reporting(&received(&sender.state.patch(twin.seen()).packed())).unwrap(),
             _ => {
                 let mut group = Delta::default();
                 while !missing.is_empty() {
@@ -170,10 +170,10 @@ impl Group {
         }
         if draw(8) == 0 {
             let mut older: Crdt<Document<OlderShop>> = received(&twin);
-            older.merge(&received(&sender.state));
+            older.merge(&received(&sender.state)).unwrap();
             twin = received(&older);
         } else {
-            twin.merge(&sender.state);
+            twin.merge(&sender.state).unwrap();
         }
         assert_eq!(*state, twin);
     }
@@ -201,7 +201,7 @@ impl Group {
 
     fn merge(&mut self, at: usize, from: usize) {
         let [receiver, sender] = self.copies.get_disjoint_mut([at, from]).unwrap();
-        receiver.state.merge(&sender.state);
+        receiver.state.merge(&sender.state).unwrap();
         receiver.changes |= sender.changes;
     }
 }
