@@ -12,8 +12,8 @@ use quorate::crdt::{AddWinsSet, GCounter, SetOp};
 use quorate::id::{ClusterId, NodeId};
 
 use crate::bench;
-use indexed::{IndexOp, IndexedList};
 use crate::nodes::{BATCH, ID, IDS, Nodes};
+use indexed::{IndexOp, IndexedList};
 
 pub(crate) fn all(criterion: &mut Criterion) {
     let config = Arc::new(Config::new(ClusterId(1), IDS));

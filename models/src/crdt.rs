@@ -16,7 +16,7 @@
 // | `compactions.rs` | the same for a list that is compacted while it changes |
 // | `check.rs` | the same for a user's type, in a test |
 // | `releases.rs` | a group with a member of 0.1.4 |
-// | `indexed.rs` | a list that is edited by index |
+// | `indexed.rs`, `removable.rs` | a list that is edited by index, and a counter that maps remove, as in 0.1.4 |
 // | `worlds.rs` | the list of worlds and their bounds |
 // | `fuzz.rs` | fuzzing of histories, of a group of replicas, and of decoders |
 // | `simulation.rs` | deterministic simulation of long runs by a seed |
@@ -30,6 +30,7 @@ pub mod properties;
 mod record_map;
 mod records;
 mod releases;
+pub(crate) mod removable;
 mod simulation;
 mod spec;
 mod store;

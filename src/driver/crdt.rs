@@ -224,7 +224,10 @@ impl<S: Syncable> SyncedCrdt<S> {
     }
 
     fn submit(&self, request: impl FnOnce(RequestId) -> Request<S::Op>) -> Reply {
-        self.submit_with(|ticket| Reply::reported(ticket, |error| !matches!(error, Error::Refused(_))), request)
+        self.submit_with(
+            |ticket| Reply::reported(ticket, |error| !matches!(error, Error::Refused(_))),
+            request,
+        )
     }
 
     fn submit_with(

@@ -99,10 +99,10 @@ fn ours() -> Round {
     let mut one_more = set.clone();
     let _ = one_more.apply(&mut other, SetOp::Add(1));
     let merge = time_once(|| {
-        set.merge(&one_more);
+        set.merge(&one_more).unwrap();
     });
     let merge_equal = time_once(|| {
-        set.merge(&one_more);
+        set.merge(&one_more).unwrap();
     });
 
     let (mut forward, mut backward) = (Ours::default(), Ours::default());
@@ -112,7 +112,7 @@ fn ours() -> Round {
     deltas.into_iter().rev().for_each(|delta| _ = backward.join(&delta));
     let _ = backward.apply(&mut other, SetOp::Add(1));
     let merge_opposite = time_once(|| {
-        forward.merge(&backward);
+        forward.merge(&backward).unwrap();
     });
 
     let add = time(OPERATIONS, |number| {

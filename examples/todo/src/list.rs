@@ -26,7 +26,9 @@ impl Board {
             ("add", None) => vec![set(false), BoardOp::Order(ListOp::Push(task.clone()))],
             ("add", Some(_)) => vec![set(false)],
             ("done", _) => vec![set(true)],
-            ("top", Some(item)) => vec![BoardOp::Order(ListOp::MoveBefore { item, neighbour: self.order.id(0)? })],
+            ("top", Some(item)) => {
+                vec![BoardOp::Order(ListOp::MoveBefore { item, neighbour: self.order.id(0)? })]
+            }
             ("top", None) if self.tasks.get(&task).is_some() => {
                 vec![BoardOp::Order(ListOp::PushFront(task.clone()))]
             }

@@ -4,8 +4,8 @@
 use quorate::crdt::{Crdt, Delta};
 use quorate_check::crdt::{Origin, Replicated, Visible};
 
-use crate::crdt::indexed::{IndexedList, IndexOp};
 use super::types::replica_of;
+use crate::crdt::indexed::{IndexOp, IndexedList};
 
 type Numbers = Crdt<IndexedList<u64>>;
 

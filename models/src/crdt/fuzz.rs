@@ -10,10 +10,10 @@ use quorate::crdt::{Crdt, Delta, MapOp, Replica};
 use quorate::durable::Record;
 use quorate::id::NodeId;
 
-use crate::crdt::indexed::{IndexOp};
 use super::lists::Lists;
 use super::records::{self, Newer, Older};
 use super::{CrdtSpec, Op, Store, types, variants};
+use crate::crdt::indexed::IndexOp;
 use quorate_check::fuzz::{
     Outcome, Target, decode_mutated, decode_mutated_with, json_round_trip, seal_round_trip, world_from_bytes,
 };
@@ -168,7 +168,7 @@ fn spec(u: &mut Unstructured<'_>) -> Drawn<CrdtSpec> {
 }
 
 /// Generates only small indices, so that most operations are in range.
-impl<'a, T: Arbitrary<'a>> Arbitrary<'a> for IndexOp<T> {
+impl<'a, T: arbitrary::Arbitrary<'a>> arbitrary::Arbitrary<'a> for IndexOp<T> {
     fn arbitrary(u: &mut Unstructured<'a>) -> arbitrary::Result<Self> {
         let (from, to) = (u.int_in_range(0..=3)?, u.int_in_range(0..=3)?);
         Ok(match u.int_in_range(0..=9)? {

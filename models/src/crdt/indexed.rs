@@ -20,14 +20,30 @@ pub enum IndexOp<T> {
     Push(T),
     Insert(usize, T),
     Remove(usize),
-    Move { from: usize, to: usize },
+    Move {
+        from: usize,
+        to: usize,
+    },
     RemoveItem(ItemId),
-    MoveItem { item: ItemId, to: usize },
+    MoveItem {
+        item: ItemId,
+        to: usize,
+    },
     InsertBefore(ItemId, T),
     InsertAfter(ItemId, T),
-    MoveBefore { item: ItemId, neighbour: ItemId },
-    MoveAfter { item: ItemId, neighbour: ItemId },
-    Splice { index: usize, remove: usize, values: Vec<T> },
+    MoveBefore {
+        item: ItemId,
+        neighbour: ItemId,
+    },
+    MoveAfter {
+        item: ItemId,
+        neighbour: ItemId,
+    },
+    Splice {
+        index: usize,
+        remove: usize,
+        values: Vec<T>,
+    },
     /// An operation that the list has made earlier.
     Made(ListOp<T>),
 }

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use quorate::crdt::{Crdt, Delta, MapOp, OrMap};
 use quorate_check::crdt::{Change, Origin, Replicated, Visible};
 
-use crate::crdt::indexed::{IndexedList, IndexOp};
 use super::types::replica_of;
+use crate::crdt::indexed::{IndexOp, IndexedList};
 
 /// The list under check has the key 0. An item is the number of the change that inserted it.
 pub(super) type Lists = OrMap<u8, IndexedList<u8>>;
@@ -279,10 +279,7 @@ fn misplaces(stable: &mut Crdt<Lists>) -> bool {
 
 /// Inserts an item into a copy of `stable` at each index in turn, and then calls `collect` on the copy.
 /// Returns whether that ever changes the visible order.
-fn moves_an_insertion(
-    stable: &Crdt<Lists>,
-    collect: impl Fn(&mut Crdt<Lists>),
-) -> bool {
+fn moves_an_insertion(stable: &Crdt<Lists>, collect: impl Fn(&mut Crdt<Lists>)) -> bool {
     let len = shown(stable).map_or(0, |(len, _)| len);
     (0..=len).any(|index| {
         let mut author = stable.clone();

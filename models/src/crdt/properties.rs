@@ -113,8 +113,17 @@ impl History {
         actor: Actor,
         op: Op,
     ) -> Result<Delta<Store>, &'static str> {
-        let mut replica = quorate::crdt::Replica::resumed(actor, events.last(actor));
-        let change = self.state_of(events).apply(&mut replica, op).map_err(|_| DOTS_UNIQUE)?;
+        let seq = events.last(actor);
+        let mut state = self.state_of(events);
+        // The twin makes no collections and no prunings, so it may lack the actor's previous event, and would
+        // take the replica for that of another state. Give it that event, without any entry.
+        if state.seen().last(actor) < seq {
+            let previous = CausalContext::from_iter([quorate::clock::Dot { actor, seq }]);
+            let empty = (Store::default(), previous, CausalContext::default());
+            state.join(&super::records::transcode(&empty).ok_or(DOTS_UNIQUE)?);
+        }
+        let mut replica = quorate::crdt::Replica::resumed(actor, seq);
+        let change = state.apply(&mut replica, op).map_err(|_| DOTS_UNIQUE)?;
         let is_new = self.changes.iter().all(|other| other.events().intersection(change.events()).is_empty());
         ensure(is_new, DOTS_UNIQUE)?;
         self.changes.push(change.clone());

@@ -4,12 +4,14 @@
 use std::collections::BTreeSet;
 
 use quorate::clock::{CausalContext, Epoch};
-use quorate::crdt::{Crdt, Delta, Document, DotStore, Fields, MapOp, MvRegister, OrMap, RecordMap, RecordMapOp, Replica};
+use quorate::crdt::{
+    Crdt, Delta, Document, DotStore, Fields, MapOp, MvRegister, OrMap, RecordMap, RecordMapOp, Replica,
+};
 use quorate::id::NodeId;
 use quorate_check::crdt::{Change, Origin, Replicated, Visible};
 
-use crate::crdt::indexed::{IndexedList, IndexOp};
 use super::types::replica_of;
+use crate::crdt::indexed::{IndexOp, IndexedList};
 
 #[derive(Clone, Debug, Default, PartialEq, Fields)]
 pub(super) struct Card {

@@ -3,14 +3,17 @@
 //! must always encode to the same bytes.
 
 use arbitrary::Arbitrary;
-use quorate::crdt::{AddWinsSet, Crdt, Delta, Document, DotStore, EnableWinsFlag, Fields, GCounter, LwwMap, MapOp, OrMap, SetOp};
+use quorate::crdt::{
+    AddWinsSet, Crdt, Delta, Document, DotStore, EnableWinsFlag, Fields, GCounter, LwwMap, MapOp, OrMap,
+    SetOp,
+};
 use quorate::wire;
 use quorate_check::crdt::{Origin, Replicated, Visible};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::crdt::indexed::{IndexedList, IndexOp};
 use super::types::replica_of;
+use crate::crdt::indexed::{IndexOp, IndexedList};
 
 #[derive(Clone, Debug, Default, PartialEq, Fields)]
 #[fields(op_derive(Arbitrary))]

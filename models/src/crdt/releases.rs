@@ -19,7 +19,10 @@ use super::{CrdtSpec, Op, Store};
 /// Converts a message to the form that 0.1.4 sends and receives. Returns `None` if
 /// that release has no such message.
 pub(super) fn in_older_form<S: DotStore>(message: Message<S>) -> Option<Message<S>> {
-    let older = [16, 17, 18, 19, 22, 27].map(Capabilities::bit).into_iter().fold(Capabilities::NONE, Capabilities::union);
+    let older = [16, 17, 18, 19, 22, 27]
+        .map(Capabilities::bit)
+        .into_iter()
+        .fold(Capabilities::NONE, Capabilities::union);
     AntiEntropy::for_peer(message, older)
 }
 

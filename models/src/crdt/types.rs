@@ -24,6 +24,7 @@ use super::compactions::list_compactions;
 use super::lists::{list, list_collections, list_map, list_runs};
 use super::record_map::record_map;
 use super::records::records;
+use super::removable::Removable;
 use super::variants::variants;
 
 /// A type of ours, with the operations to try. `V` is what readers see.
@@ -328,10 +329,10 @@ fn lww_register() -> Subject<LwwRegister<u8>, Option<u8>> {
     }
 }
 
-/// An increment counts unless a removal of the key has seen it. However, a replica's entry is a running
+/// The removals are those of 0.1.4. An increment counts unless a removal of the key has seen it. However, a replica's entry is a running
 /// total. So its next increment carries the earlier ones along, even past a concurrent removal, unless that
 /// replica had already seen them removed.
-fn counter_map() -> Subject<OrMap<u8, PnCounter>, [i128; 2]> {
+fn counter_map() -> Subject<OrMap<u8, Removable<PnCounter>>, [i128; 2]> {
     type Op = MapOp<u8, i64>;
     fn counts(seen: &Visible<'_, Op>, add: &Change<'_, Op>) -> bool {
         let mut removals =
@@ -344,7 +345,7 @@ fn counter_map() -> Subject<OrMap<u8, PnCounter>, [i128; 2]> {
     Subject {
         wall_ms: EXACT,
         ops: map_ops(&[1]),
-        view: |map| KEYS.map(|key| map.get(&key).map_or(0, PnCounter::value)),
+        view: |map| KEYS.map(|key| map.get(&key).map_or(0, |count| count.value())),
         early: |view, arrived, known| {
             let added = |key| prefixes(arrived, known).filter(|add| *add.op == MapOp::Update(key, 1)).count();
             KEYS.iter().zip(view).all(|(key, count)| *count <= added(*key) as i128)

@@ -7,8 +7,8 @@ use quorate::crdt::{AddWinsSet, Crdt, Delta, Document, Fields, MapOp, MvRegister
 use quorate_check::crdt::{Origin, Replicated, Visible};
 use serde::{Deserialize, Serialize};
 
-use crate::crdt::indexed::{IndexedList, IndexOp};
 use super::records::{change, encoded};
+use crate::crdt::indexed::{IndexOp, IndexedList};
 
 macro_rules! release {
     ($record:ident, $state:ident: $($variant:ident),*) => {

@@ -10,6 +10,7 @@
 // | `members.rs` | admissions, retirements, and two processes with one id |
 // | `lists.rs` | the order of lists, their garbage and their strays |
 // | `releases.rs` | fields and variants that an older release cannot read |
+// | `traps.rs` | changed types, stale indices, copies outside the cluster, and changes that must be refused |
 
 mod backups;
 mod board;
@@ -22,6 +23,7 @@ mod relays;
 mod releases;
 mod starts;
 mod transfers;
+mod traps;
 
 use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
@@ -38,7 +40,7 @@ use serde::de::DeserializeOwned;
 use super::dice::Dice;
 use super::generator::{Generator, Run};
 use super::inputs::record;
-use network::{ID, Network, Peer, encoded};
+use network::{ID, Network, encoded};
 
 pub(super) const GENERATORS: &[Generator] = &[
     mixed::STATES,
@@ -65,6 +67,10 @@ pub(super) const GENERATORS: &[Generator] = &[
     lists::GARBAGE,
     lists::STRAYS,
     releases::RELEASES,
+    traps::TYPES,
+    traps::INDICES,
+    traps::COPIES,
+    traps::REFUSALS,
 ];
 
 /// Runs so many cases of about `steps` operations.
@@ -173,12 +179,13 @@ impl<S: DotStore<Op: Debug> + Serialize + DeserializeOwned> Network<S> {
         }
     }
 
-    /// Lets intervals pass until no timer is set, and returns their number. The replicas must then be equal.
+    /// Lets intervals pass until no member has a timer, and returns their number. The replicas must then be equal.
     #[track_caller]
     fn rest(&mut self) -> usize {
         self.drain();
         for intervals in 0..160 {
-            if self.peers.iter().all(Peer::is_idle) {
+            if self.peers.iter().all(|peer| peer.is_idle() || peer.is_retired() && peer.machine.is_in_sync())
+            {
                 assert!(self.are_equal(), "silent replicas are equal");
                 return intervals;
             }

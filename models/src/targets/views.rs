@@ -9,7 +9,7 @@ use quorate::id::NodeId;
 use quorate_check::fuzz::{Outcome, one_of};
 use quorate_check::spec::ensure;
 
-use crate::crdt::indexed::{IndexedList, IndexOp};
+use crate::crdt::indexed::{IndexOp, IndexedList};
 
 const NODES: usize = 3;
 

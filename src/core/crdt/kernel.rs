@@ -210,6 +210,15 @@ impl<'a> Join<'a> {
         Self { mine, theirs, scope, search: None, form: Form::Plain, trial: None }
     }
 
+    /// Whether a map is looking for a counter, to refuse its removal. Our tests hide counters from that search,
+    /// because a peer of 0.1.4 still removes them.
+    #[cfg(any(feature = "check", feature = "testing"))]
+    #[doc(hidden)]
+    #[must_use]
+    pub fn checks_removal(&self) -> bool {
+        self.search == Some(Part::ReturningCounter)
+    }
+
     /// Whether our side has seen or superseded the entry `dot`. If so, a received copy of it must not be
     /// inserted: we either have it or have removed it.
     #[inline]
@@ -256,7 +265,10 @@ pub struct Delta<S> {
 /// What a replica with certain events lacks of a state: computed from the whole state, but without what both have.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "serde", serde(bound(deserialize = "S: DotStore + serde::Serialize + serde::Deserialize<'de>")))]
+#[cfg_attr(
+    feature = "serde",
+    serde(bound(deserialize = "S: DotStore + serde::Serialize + serde::Deserialize<'de>"))
+)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub struct Patch<S> {
     /// The events that the receiver must have.

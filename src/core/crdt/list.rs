@@ -226,7 +226,8 @@ impl<T> List<T> {
 
     /// Finds a place of the kind `part`, for a join that searches (see `Join::search`).
     fn find(&self, part: Part, join: &Join<'_>) -> Option<(Dot, &Place)> {
-        let is_missing = |dot| [Some(join.theirs), join.mine].iter().flatten().all(|side| !side.seen.contains(dot));
+        let is_missing =
+            |dot| [Some(join.theirs), join.mine].iter().flatten().all(|side| !side.seen.contains(dot));
         let is_early = |&(dot, place): &(Dot, &Place)| {
             is_missing(place.item(dot)) || place.parent(dot).is_some_and(|(parent, _)| is_missing(parent))
         };

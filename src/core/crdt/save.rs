@@ -60,7 +60,8 @@ impl<S: DotStore + Serialize + DeserializeOwned> Crdt<S> {
         // places, so check a copy without them.
         checked(&self.in_form(Form::Values).store)?;
         let mut bytes = Vec::new();
-        wire::encode(&self.in_form(Form::Packed), usize::MAX, &mut bytes).map_err(|_| EncodeError::Unreadable)?;
+        wire::encode(&self.in_form(Form::Packed), usize::MAX, &mut bytes)
+            .map_err(|_| EncodeError::Unreadable)?;
         Ok(bytes)
     }
 

@@ -123,7 +123,9 @@ impl History {
         // Text formats have the names of fields and variants, so they need no shape.
         let shape = match self.check.0.as_deref().filter(|_| !sink.is_human_readable()) {
             None => None,
-            Some(Check::Pending(foreign)) => Some(Cow::Owned(foreign.extended_by(store).map_err(ser::Error::custom)?)),
+            Some(Check::Pending(foreign)) => {
+                Some(Cow::Owned(foreign.extended_by(store).map_err(ser::Error::custom)?))
+            }
             Some(Check::Read { written, .. }) => Some(Cow::Borrowed(written)),
         };
         let mut fields = sink.serialize_struct(name, 2)?;

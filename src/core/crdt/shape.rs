@@ -25,10 +25,10 @@ use alloc::vec::Vec;
 
 use super::DotStore;
 use super::kernel::{History, Part};
-#[cfg(feature = "serde")]
-pub(super) use walk::is_walk;
 #[cfg(feature = "derive")]
 pub(super) use walk::DOCUMENT;
+#[cfg(feature = "serde")]
+pub(super) use walk::is_walk;
 
 /// Stands for any hash. A hand-written `Serialize` can give the values of one type different forms.
 #[cfg(feature = "serde")]

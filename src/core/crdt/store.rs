@@ -236,7 +236,10 @@ impl<V> Entries<V> {
         let [new] = &*other.entries else { return false };
         let actor = new.0.actor;
         let is_own = |events: &CausalContext| events.runs().iter().all(|run| run.actor == actor);
-        if !is_own(&join.theirs.seen) || !is_own(&join.theirs.overtaken.as_context()) || join.is_known_here(new.0) {
+        if !is_own(&join.theirs.seen)
+            || !is_own(&join.theirs.overtaken.as_context())
+            || join.is_known_here(new.0)
+        {
             return false;
         }
         let start = self.entries.partition_point(|(dot, _)| dot.actor < actor);

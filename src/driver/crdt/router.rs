@@ -170,7 +170,8 @@ impl<S: Syncable> Application<AntiEntropy<S>> for Router<S> {
             }
             Notice::ChangedType { from, field } => {
                 if self.mistyped.insert(from) {
-                    let part = if field.is_empty() { "the state".into() } else { format!("the field `{field}`") };
+                    let part =
+                        if field.is_empty() { "the state".into() } else { format!("the field `{field}`") };
                     warn(&format!(
                         "changes of {from} are rejected, because its program has another type for {part}: restore the type, and add a field with a new name"
                     ));

@@ -69,7 +69,9 @@ fn elements_survive_two_prunings_of_a_backup() {
 fn the_healthy_member_reports_dropped_counters() {
     let network = restored::<OrMap<u32, GCounter>>([32, 0, 40], |key| MapOp::Update(key, 1));
     let mut notices = network.peers[1].notices.iter();
-    assert!(notices.any(|notice| matches!(notice, Notice::Outdated { state, .. } if state.get(&0).is_some())));
+    assert!(
+        notices.any(|notice| matches!(notice, Notice::Outdated { state, .. } if state.get(&0).is_some()))
+    );
 }
 
 const fn prune_often(config: &mut Config) {

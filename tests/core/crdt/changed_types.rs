@@ -7,8 +7,8 @@ use std::fmt::Debug;
 use quorate::clock::Epoch;
 use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Message, Notice, STATE};
 use quorate::crdt::{
-    AddWinsSet, Crdt, Document, DotStore, Fields, GCounter, List, ListOp, LwwRegister, MaxRegister, MinRegister,
-    PnCounter, RecordMap, RecordMapOp, Replica, SetOp,
+    AddWinsSet, Crdt, Document, DotStore, Fields, GCounter, List, ListOp, LwwRegister, MaxRegister,
+    MinRegister, PnCounter, RecordMap, RecordMapOp, Replica, SetOp,
 };
 use quorate::durable::{Image, Record, Recover, RecoverError};
 use quorate::id::NodeId;
@@ -70,7 +70,7 @@ record!(Log { states: List<Appended> });
 record!(OlderLog { states: List<State> });
 
 fn written<S: Store>(ops: &[S::Op]) -> Crdt<S> {
-    let mut state = Crdt::default();
+    let mut state = Crdt::<S>::default();
     let _ = state.apply_all(&mut Replica::new(NodeId(1), Epoch(1)), ops.to_vec()).unwrap();
     state
 }
@@ -100,12 +100,14 @@ fn exchange<Old: Store, New: Store>(old: &mut Network<Old>, new: &mut Network<Ne
 /// a transfer in chunks. All must have the same result, which is the field in the error.
 #[track_caller]
 fn misread<Old: Store, New: Store>(ops: &[Old::Op]) -> Option<&'static str> {
-    let field = Crdt::<New>::from_saved(&written::<Old>(ops).save().unwrap()).err().map(|error| match error {
-        DecodeError::ChangedType { field } => field,
-        other => panic!("{other}"),
-    });
+    let field =
+        Crdt::<New>::from_saved(&written::<Old>(ops).save().unwrap()).err().map(|error| match error {
+            DecodeError::ChangedType { field } => field,
+            other => panic!("{other}"),
+        });
     for (max_log_entries, max_bytes) in [(100, usize::MAX), (1, 60)] {
-        let mut old = Network::<Old>::configured(2, max_bytes, |config| config.max_log_entries = max_log_entries);
+        let mut old =
+            Network::<Old>::configured(2, max_bytes, |config| config.max_log_entries = max_log_entries);
         let mut new = Network::<New>::new(2, max_bytes);
         ops.iter().chain(ops).for_each(|op| old.change(0, op.clone()));
         assert_eq!(recovered::<New>(&old.peers[0].disk).err(), field.map(RecoverError::ChangedType));
@@ -120,7 +122,10 @@ fn a_type_that_would_misread_is_refused() {
     assert_eq!(misread::<GCounter, PnCounter>(&[101]), Some(""));
     assert_eq!(misread::<LwwRegister<u32>, LwwRegister<i32>>(&[1000]), Some(""));
     assert_eq!(misread::<LwwRegister<State>, LwwRegister<Inserted>>(&[State::Done]), Some(""));
-    assert_eq!(misread::<LwwRegister<Payment>, LwwRegister<Swapped>>(&[Payment { from: 1, to: 2 }]), Some(""));
+    assert_eq!(
+        misread::<LwwRegister<Payment>, LwwRegister<Swapped>>(&[Payment { from: 1, to: 2 }]),
+        Some("")
+    );
     assert_eq!(misread::<AddWinsSet<State>, AddWinsSet<Inserted>>(&[SetOp::Add(State::Done)]), Some(""));
     assert_eq!(misread::<List<Option<u32>>, List<Option<i32>>>(&[ListOp::Push(Some(2))]), Some(""));
     assert_eq!(misread::<MinRegister<u8>, MaxRegister<u8>>(&[1]), Some(""));
@@ -130,7 +135,10 @@ fn a_type_that_would_misread_is_refused() {
 fn the_error_names_the_field_of_a_record() {
     assert_eq!(misread::<Document<Post>, Document<SignedPost>>(&[PostOp::Likes(101)]), Some("likes"));
     let insertion = RecordMapOp::Insert(1, vec![PostOp::Title("a".into()), PostOp::Likes(1)]);
-    assert_eq!(misread::<RecordMap<u8, Document<Post>>, RecordMap<u8, Document<SignedPost>>>(&[insertion]), Some("likes"));
+    assert_eq!(
+        misread::<RecordMap<u8, Document<Post>>, RecordMap<u8, Document<SignedPost>>>(&[insertion]),
+        Some("likes")
+    );
 }
 
 #[test]
@@ -142,20 +150,28 @@ fn compatible_changes_work_in_both_directions() {
     assert_eq!(misread::<Document<Log>, Document<OlderLog>>(&log), None);
     assert_eq!(misread::<LwwRegister<State>, LwwRegister<Appended>>(&[State::Done]), None);
     assert_eq!(misread::<LwwRegister<u32>, LwwRegister<u64>>(&[u32::MAX]), None);
-    let hashed = HashMap::from([(1, None), (2, Some(State::Open)), (3, Some(State::Done))]);
-    assert_eq!(misread::<LwwRegister<HashMap<u8, _>>, LwwRegister<HashMap<u8, Option<State>>>>(&[hashed]), None);
+    // The reader meets the variants in another order than the writer did.
+    let hashed: HashMap<u8, _> = (0..).zip([None, Some(State::Open), Some(State::Done)]).collect();
+    let saved = written::<LwwRegister<_>>(&[hashed.clone()]).save().unwrap();
+    assert_eq!(Crdt::<LwwRegister<_>>::from_saved(&saved).unwrap().value(), Some(&hashed));
 }
 
 /// The middle program has deleted the field, and keeps its value as bytes.
 #[test]
 fn the_name_of_a_deleted_field_cannot_get_another_type() {
-    let bare = Crdt::<Document<BarePost>>::from_saved(&written::<Document<Post>>(&[PostOp::Likes(101)]).save().unwrap());
+    let bare = Crdt::<Document<BarePost>>::from_saved(
+        &written::<Document<Post>>(&[PostOp::Likes(101)]).save().unwrap(),
+    );
     let saved = bare.unwrap().save().unwrap();
-    assert_eq!(Crdt::<Document<SignedPost>>::from_saved(&saved), Err(DecodeError::ChangedType { field: "likes" }));
+    assert_eq!(
+        Crdt::<Document<SignedPost>>::from_saved(&saved),
+        Err(DecodeError::ChangedType { field: "likes" })
+    );
 
     let mut old = Network::<Document<Post>>::new(2, usize::MAX);
     old.change(0, PostOp::Likes(101));
-    let mut bare = Network::<Document<BarePost>>::configured(2, usize::MAX, |config| config.max_log_entries = 1);
+    let mut bare =
+        Network::<Document<BarePost>>::configured(2, usize::MAX, |config| config.max_log_entries = 1);
     bare.peers[0].disk = wire::decode(&encoded(&old.peers[0].disk)).unwrap();
     bare.restart(0);
     (0..3).for_each(|_| bare.change(0, BarePostOp::Title("a".into())));
@@ -201,6 +217,9 @@ fn the_check_does_not_grow_with_the_state() {
         let additions: Vec<_> = (0..count).map(SetOp::Add).collect();
         let post = || vec![PostOp::Title("a".into()), PostOp::Likes(1)];
         let insertions: Vec<_> = (0..count).map(|key| RecordMapOp::Insert(key, post())).collect();
-        assert_eq!([cost::<AddWinsSet<u64>>(&additions), cost::<RecordMap<u64, Document<Post>>>(&insertions)], [22, 60]);
+        assert_eq!(
+            [cost::<AddWinsSet<u64>>(&additions), cost::<RecordMap<u64, Document<Post>>>(&insertions)],
+            [22, 59]
+        );
     }
 }

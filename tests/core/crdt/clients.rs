@@ -104,7 +104,7 @@ impl Group {
         self.ignored += usize::from(!for_server.follows(&self.states[SERVER]));
         for node in [SERVER, draw(NODES)] {
             let before = self.states[node].clone();
-            self.states[node].join_patch(&for_server).unwrap();
+            assert_eq!(self.states[node].join_patch(&for_server).is_ok(), for_server.follows(&before));
             if !for_server.follows(&before) {
                 assert!(self.states[node] == before, "a patch that does not follow changes nothing");
                 return;

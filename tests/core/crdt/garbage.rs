@@ -17,6 +17,7 @@ use quorate::testing::Cluster;
 
 use crate::convergence::{histories, map_ops, set_ops};
 use crate::history::History;
+use crate::removable::Removable;
 
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
@@ -24,7 +25,7 @@ const C: NodeId = NodeId(3);
 const ID: RequestId = RequestId(0);
 
 /// Has tombstones and counters.
-type Counts = LwwMap<u32, GCounter>;
+type Counts = LwwMap<u32, Removable<GCounter>>;
 
 /// Three replicas that collect after each event, and prune after four epochs.
 struct Group(Cluster<AntiEntropy<Counts>>);
@@ -91,7 +92,7 @@ impl Group {
         self.0.machine(node).digest().generations.get(&node).map_or(0, |generation| generation.number())
     }
 
-    /// Heals the network. All replicas must then show `expected`, and be silent.
+    /// Heals the network. All replicas must then show `expected`, and the members must be silent.
     #[track_caller]
     fn assert_heals_to(&mut self, expected: &[(u32, u128)]) {
         self.0.network.heal();
@@ -99,7 +100,12 @@ impl Group {
         for node in self.0.ids() {
             let counts: Vec<_> = self.state(node).iter().map(|(key, count)| (*key, count.value())).collect();
             assert_eq!(counts, expected, "at {node}");
-            assert!(self.0.node(node).timers().is_empty(), "{node} is not silent");
+            let is_member = self.0.machine(node).members().any(|member| member == node);
+            assert_eq!(
+                self.0.node(node).timers().is_empty(),
+                is_member,
+                "only a retired {node} keeps asking"
+            );
         }
     }
 }
@@ -248,7 +254,7 @@ fn an_outdated_backup_reports_what_it_drops() {
     let mut group = restored(8);
     group.assert_heals_to(&[(0, 1008)]);
     group.0.expect_notice(A, |notice| {
-        matches!(notice, Notice::Outdated { state, .. } if state.get(&0).map(GCounter::value) == Some(1100))
+        matches!(notice, Notice::Outdated { state, .. } if state.get(&0).map(|count| count.value()) == Some(1100))
     });
 }
 

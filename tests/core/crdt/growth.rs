@@ -167,7 +167,7 @@ fn a_short_digest_has_the_hash_of_the_wire_format() {
 }
 
 #[test]
-fn a_retired_replica_follows_once_it_is_admitted_again() {
+fn a_retired_replica_follows_before_and_after_its_admission() {
     let mut network = Network::<GCounter>::new(2, usize::MAX);
     let add = |network: &mut Network<GCounter>| {
         network.change(0, 1);
@@ -183,7 +183,7 @@ fn a_retired_replica_follows_once_it_is_admitted_again() {
     network.peers[1].is_cut_off = false;
     network.restart(1);
     assert_eq!(add(&mut network), 2);
-    assert_eq!(add(&mut network), 2);
+    assert_eq!(add(&mut network), 3);
     network.step(0, Input::Request(Request::Admit { id: ID, node: NodeId(1) }));
     assert_eq!(add(&mut network), 4);
     assert_eq!(add(&mut network), 5);

@@ -8,7 +8,7 @@ use quorate::crdt::sync::Request;
 use quorate::crdt::{Crdt, MapOp, OrMap};
 use quorate::machine::Input;
 
-use crate::indexed::{self, IndexedList, IndexOp};
+use crate::indexed::{self, IndexOp, IndexedList};
 use crate::lists::{dice, entries, replicas};
 use crate::network::{ID, Network};
 use group::{Group, Step, TRAIL};

@@ -2,7 +2,7 @@
 
 use quorate::crdt::{Crdt, Refusal};
 
-use crate::indexed::{IndexedList, IndexOp};
+use crate::indexed::{IndexOp, IndexedList};
 use crate::lists::{entries, replicas};
 
 type Text = Crdt<IndexedList<char>>;
@@ -70,7 +70,8 @@ fn two_collections_remove_all_corrections() {
     let [mut ann] = replicas();
     let mut list = Text::default();
     let _ = list.apply(&mut ann, IndexOp::Push('a')).unwrap();
-    let _ = list.apply_all(&mut ann, (0..100).flat_map(|_| [IndexOp::Push('x'), IndexOp::Remove(1)])).unwrap();
+    let _ =
+        list.apply_all(&mut ann, (0..100).flat_map(|_| [IndexOp::Push('x'), IndexOp::Remove(1)])).unwrap();
     for _ in 0..2 {
         let _ = list.collect(&mut ann, &list.seen().clone()).unwrap();
     }

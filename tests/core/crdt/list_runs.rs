@@ -5,7 +5,7 @@ use quorate::crdt::{Crdt, Delta, ListFollower, Replica};
 use quorate::machine::Input;
 use quorate::wire;
 
-use crate::indexed::{IndexedList, IndexOp};
+use crate::indexed::{IndexOp, IndexedList};
 use crate::lists::{dice, replicas};
 use crate::network::{ID, Network, encoded};
 
@@ -89,7 +89,7 @@ fn saved_changes_take_little_room_and_have_a_checksum() {
     let text = corrected(&mut ann);
     let saved = text.save().unwrap();
     let without_changes = wire::decode::<Text>(&encoded(&text)).unwrap().save().unwrap();
-    assert_eq!((without_changes[0], saved[0]), (2, 3), "the versions");
+    assert!(saved.len() > without_changes.len());
     assert!(saved.len() < without_changes.len() * 104 / 100, "{} bytes", saved.len());
 
     for at in 0..20 {

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use quorate::crdt::{Crdt, Delta, Refusal, Replica};
 use quorate::wire;
 
-use crate::indexed::{IndexedList, IndexOp};
+use crate::indexed::{IndexOp, IndexedList};
 use crate::lists::replicas;
 use crate::network::encoded;
 

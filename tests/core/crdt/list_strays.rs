@@ -5,7 +5,7 @@ use quorate::crdt::{Crdt, LwwMap, MapOp};
 use quorate::id::{LogId, NodeId};
 use quorate::machine::Input;
 
-use crate::indexed::{IndexedList, IndexOp};
+use crate::indexed::{IndexOp, IndexedList};
 use crate::network::{ID, Network};
 
 type Notes = Network<LwwMap<u8, IndexedList<char>>>;
@@ -106,7 +106,12 @@ fn a_word_inside_a_removed_passage_keeps_its_place() {
 
 #[test]
 fn a_stray_does_not_follow_a_neighbour_that_has_moved() {
-    assert_returns(&invoice(6), &vec![IndexOp::Move { from: 5, to: 0 }], &[typed(6, "5")], "0Pay 15. Thanks.");
+    assert_returns(
+        &invoice(6),
+        &vec![IndexOp::Move { from: 5, to: 0 }],
+        &[typed(6, "5")],
+        "0Pay 15. Thanks.",
+    );
 }
 
 #[test]

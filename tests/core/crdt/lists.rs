@@ -5,7 +5,7 @@ use quorate::crdt::{Crdt, Delta, DotStore, LwwMap, MapOp, OrMap, Refusal, Replic
 use quorate::id::NodeId;
 use serde_json::json;
 
-use crate::indexed::{IndexedList, IndexOp};
+use crate::indexed::{IndexOp, IndexedList};
 
 pub use crate::history::dice;
 

@@ -29,6 +29,8 @@ mod operations;
 mod reading;
 mod record_map;
 mod records;
+#[path = "../../../models/src/crdt/removable.rs"]
+mod removable;
 mod retention;
 mod short_digests;
 #[path = "../../support/tier.rs"]

@@ -4,14 +4,18 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 use quorate::clock::{Dot, Epoch};
-use quorate::crdt::{AddWinsSet, BoundedCounter, BoundedOp, Change, Crdt, Delta, DisableWinsFlag, DotStore, GCounter, GSet, Join, MapOp, MaxRegister, MinRegister, MvRegister, OrMap, PnCounter, Refusal, Replica, SetOp, TwoPhaseSet};
+use quorate::crdt::{
+    AddWinsSet, BoundedCounter, BoundedOp, Change, Crdt, Delta, DisableWinsFlag, DotStore, GCounter, GSet,
+    Join, MapOp, MaxRegister, MinRegister, MvRegister, OrMap, PnCounter, Refusal, Replica, SetOp,
+    TwoPhaseSet,
+};
 use quorate::id::NodeId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::indexed::{IndexedList, IndexOp};
 use crate::convergence::{histories, map_ops};
 use crate::history::{History, dice};
+use crate::indexed::{IndexOp, IndexedList};
 
 /// Applies several operations in one change.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, serde::Deserialize)]
@@ -138,8 +142,11 @@ fn assert_scattered_changes_join<S: DotStore + Serialize + DeserializeOwned>(
         }
         copy.join(&group);
         if round >= 4 {
-            let is_new =
-                if draw(2) == 0 { copy.merge(other).unwrap() } else { copy.join_patch(&other.patch(copy.seen())).unwrap() };
+            let is_new = if draw(2) == 0 {
+                copy.merge(other).unwrap()
+            } else {
+                copy.join_patch(&other.patch(copy.seen())).unwrap()
+            };
             assert_eq!(is_new, !has.is_superset(other_has));
             has.extend(&*other_has);
         }

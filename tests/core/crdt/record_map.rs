@@ -1,10 +1,13 @@
 //! A map whose records are whole or gone.
 
 use quorate::crdt::RecordMapOp::{Insert, Remove, Update};
-use quorate::crdt::{Crdt, Document, Fields, GCounter, LwwRegister, MapOp, OrMap, Plain, RecordMap, RecordMapOp, Refusal, RemoveWinsSet, SetOp};
+use quorate::crdt::{
+    Crdt, Document, Fields, GCounter, LwwRegister, MapOp, OrMap, Plain, RecordMap, RecordMapOp, Refusal,
+    RemoveWinsSet, SetOp,
+};
 use serde_json::json;
 
-use crate::indexed::{IndexedList, IndexOp};
+use crate::indexed::{IndexOp, IndexedList};
 use crate::lists::{entries, replicas};
 use crate::network::{Network, encoded};
 

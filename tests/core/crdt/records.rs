@@ -1,16 +1,20 @@
 //! Records: changes of several fields, and releases that know different fields.
 
 use quorate::crdt::sync::Notice;
-use quorate::crdt::{AddWinsSet, Crdt, Delta, Document, EnableWinsFlag, Fields, GCounter, LwwMap, LwwRegister, MapOp, OrMap, Plain, Refusal, SetOp};
+use quorate::crdt::{
+    AddWinsSet, Crdt, Delta, Document, EnableWinsFlag, Fields, GCounter, LwwMap, LwwRegister, MapOp, OrMap,
+    Plain, Refusal, SetOp,
+};
 use quorate::wire;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::indexed::{IndexedList, IndexOp};
 use crate::backups::diverged;
+use crate::indexed::{IndexOp, IndexedList};
 use crate::lists::{dice, replicas};
 use crate::network::{Network, encoded};
+use crate::removable::Removable;
 
 #[derive(Clone, Debug, Default, PartialEq, Fields)]
 struct Board {
@@ -25,7 +29,7 @@ struct Card {
     is_done: EnableWinsFlag,
     r#type: AddWinsSet<usize>,
     steps: IndexedList<usize>,
-    votes: GCounter,
+    votes: Removable<GCounter>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Fields)]
@@ -51,8 +55,12 @@ fn key(draw: &mut impl FnMut(usize) -> usize) -> usize {
 }
 
 fn edit(draw: &mut impl FnMut(usize) -> usize) -> BoardOp {
-    let list =
-        [IndexOp::Push(draw(99)), IndexOp::Insert(0, 1), IndexOp::Remove(1), IndexOp::Move { from: 0, to: 1 }];
+    let list = [
+        IndexOp::Push(draw(99)),
+        IndexOp::Insert(0, 1),
+        IndexOp::Remove(1),
+        IndexOp::Move { from: 0, to: 1 },
+    ];
     let list = list[draw(4)].clone();
     let card = match draw(7) {
         0 => MapOp::Remove(key(draw)),
@@ -118,6 +126,10 @@ fn an_older_release_joins_groups_and_patches_the_same_bytes() {
             match draw(8) {
                 0 => {
                     let removal = older.apply(&mut old, OlderBoardOp::Cards(MapOp::Remove(key(&mut draw))));
+                    // The older release also finds a count in a field that it does not know.
+                    if removal == Err(Refusal::RemovesCounter) {
+                        continue;
+                    }
                     twin.join(&received(&removal.unwrap()));
                 }
                 1 => _ = here.join_patch(&received(&older.patch(here.seen()))).unwrap(),

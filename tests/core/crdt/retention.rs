@@ -6,7 +6,7 @@ use quorate::crdt::{Document, Fields, LwwRegister, RecordMap, RecordMapOp};
 use quorate::machine::{Codec, Input, Machine};
 use quorate::time::Time;
 
-use crate::indexed::{IndexedList, IndexOp};
+use crate::indexed::{IndexOp, IndexedList};
 use crate::network::{ID, Network, encoded};
 
 #[derive(Clone, Default, PartialEq, Fields)]

@@ -7,8 +7,8 @@ use quorate::clock::Epoch;
 use quorate::config::Member;
 use quorate::crdt::sync::{AntiEntropy, Config, Incarnation, Request, Timer};
 use quorate::crdt::{
-    Crdt, DotStore, GCounter, JoinError, List, ListOp, LwwMap, LwwRegister, MapOp, OrMap, PnCounter, RecordMap,
-    RecordMapOp, Refusal, Replica,
+    Crdt, DotStore, GCounter, JoinError, List, ListOp, LwwMap, LwwRegister, MapOp, OrMap, PnCounter,
+    RecordMap, RecordMapOp, Refusal, Replica,
 };
 use quorate::id::{ClusterId, NodeId};
 use quorate::machine::{Effect, Input, InputOf, Machine, Recorder};
@@ -26,7 +26,8 @@ fn replica(node: u64) -> Replica {
 #[cfg(feature = "std")]
 fn the_later_write_of_two_fresh_replicas_wins() {
     let mut on_phone = Crdt::<LwwRegister<u8>>::default();
-    let (mut on_laptop, mut laptop) = Crdt::<LwwRegister<u8>>::load(&on_phone.save().unwrap(), NodeId(1)).unwrap();
+    let (mut on_laptop, mut laptop) =
+        Crdt::<LwwRegister<u8>>::load(&on_phone.save().unwrap(), NodeId(1)).unwrap();
     let earlier = on_phone.apply(&mut Replica::fresh(NodeId(2)), 1).unwrap();
     std::thread::sleep(Duration::from_millis(5));
     let _ = on_laptop.apply(&mut laptop, 2).unwrap();
@@ -57,7 +58,10 @@ fn removal<S: DotStore<Op = MapOp<u8, O>>, O>(op: O) -> Result<(), Refusal> {
 fn a_count_that_could_return_is_not_removed() {
     assert_eq!(removal::<OrMap<u8, PnCounter>, _>(100), Err(Refusal::RemovesCounter));
     assert_eq!(removal::<LwwMap<u8, GCounter>, _>(100), Err(Refusal::RemovesCounter));
-    assert_eq!(removal::<OrMap<u8, LwwMap<u8, GCounter>>, _>(MapOp::Update(1, 1)), Err(Refusal::RemovesCounter));
+    assert_eq!(
+        removal::<OrMap<u8, LwwMap<u8, GCounter>>, _>(MapOp::Update(1, 1)),
+        Err(Refusal::RemovesCounter)
+    );
     assert_eq!(removal::<OrMap<u8, RecordMap<u8, GCounter>>, _>(RecordMapOp::Insert(1, vec![1])), Ok(()));
 }
 
@@ -126,14 +130,15 @@ fn a_patch_says_whether_it_is_old_or_does_not_follow() {
     let mut copy = state.clone();
     let _ = state.apply(&mut me, 1).unwrap();
     let patch = state.patch(copy.seen());
-    assert_eq!(Crdt::default().join_patch(&patch), Err(JoinError::MissingEvents));
+    assert_eq!(Crdt::<GCounter>::default().join_patch(&patch), Err(JoinError::MissingEvents));
     assert_eq!([copy.join_patch(&patch), copy.join_patch(&patch)], [Ok(true), Ok(false)]);
 }
 
 #[test]
 fn a_retired_replica_that_returns_keeps_up() {
     for restarts in [true, false] {
-        let mut network = Network::<GCounter>::configured(3, usize::MAX, |config| config.max_message_delay = None);
+        let mut network =
+            Network::<GCounter>::configured(3, usize::MAX, |config| config.max_message_delay = None);
         network.settle();
         network.peers[2].is_cut_off = true;
         network.step(0, Input::Request(Request::Retire { id: ID, node: NodeId(2) }));
@@ -162,7 +167,8 @@ impl Star {
     fn new(server: u64) -> Self {
         let config = Arc::new(Config::new(ClusterId(1), (0..1000).map(NodeId)));
         let ids = [server, 666, 777].map(NodeId);
-        let run = |me: NodeId| Incarnation { member: Member { me, config: config.clone() }, epoch: Epoch(me.0) };
+        let run =
+            |me: NodeId| Incarnation { member: Member { me, config: config.clone() }, epoch: Epoch(me.0) };
         let mut star = Self { ids, nodes: ids.map(|me| AntiEntropy::new(run(me)).unwrap()) };
         (0..3).for_each(|at| star.step(at, Input::Start));
         star

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use crate::convergence::map_ops;
 use crate::network::{ID, Network, encoded};
 use crate::operations::Batch;
+use crate::removable::Removable;
 
 #[test]
 fn nan_is_stored_and_replicated() {
@@ -40,7 +41,7 @@ proptest! {
 
     #[test]
     fn a_refused_batch_is_undone(steps in prop::collection::vec((0..2usize, prop::collection::vec(map_ops(1..3i64), 3)), 6)) {
-        let mut network = Network::<Batch<OrMap<Key, LwwMap<u8, PnCounter>>>>::new(2, usize::MAX);
+        let mut network = Network::<Batch<OrMap<Key, LwwMap<u8, Removable<PnCounter>>>>>::new(2, usize::MAX);
         for (node, ops) in steps {
             let ops: Vec<_> = ops.into_iter().map(|op| MapOp::Update(Key(0, Some(0)), op)).collect();
             let before = network.peers[node].machine.state().clone();

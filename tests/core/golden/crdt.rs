@@ -5,6 +5,11 @@ use quorate::id::{ClusterId, NodeId};
 
 use crate::{same_bytes, same_values};
 
+/// A file that an earlier release has written.
+fn read(name: &str) -> Vec<u8> {
+    std::fs::read(crate::path(name)).unwrap()
+}
+
 #[test]
 fn crdt_messages_and_records() {
     use quorate::clock::Epoch;
@@ -114,26 +119,29 @@ fn crdt_short_digests() {
 
 #[test]
 fn crdt_lists() {
+    use crate::indexed::{IndexOp, IndexedList};
     use quorate::clock::Epoch;
     use quorate::crdt::{Crdt, Replica};
-    use crate::indexed::{IndexOp, IndexedList};
 
     let [mut first, mut second] = [300, 301].map(|node| Replica::new(NodeId(node), Epoch(70_000)));
     let mut state = Crdt::<IndexedList<char>>::default();
-    let _ =
-        state.apply_all(&mut first, [IndexOp::Push('a'), IndexOp::Push('b'), IndexOp::Insert(0, 'c')]).unwrap();
+    let _ = state
+        .apply_all(&mut first, [IndexOp::Push('a'), IndexOp::Push('b'), IndexOp::Insert(0, 'c')])
+        .unwrap();
     let edits = [IndexOp::Move { from: 0, to: 2 }, IndexOp::Remove(0), IndexOp::Insert(1, 'd')];
     same_values("crdt-list", &[("delta", state.apply_all(&mut second, edits).unwrap())]);
     let saved = state.save().unwrap();
-    same_bytes("crdt-list/saved", &saved);
+    same_bytes("crdt-list/saved", &state.save_unpacked().unwrap());
+    same_bytes("crdt-list/shaped-saved", &saved);
+    assert_eq!(Crdt::from_saved(&read("crdt-list/saved")), Ok(state));
     assert_eq!(Crdt::<IndexedList<char>>::from_saved(&saved).unwrap().iter().collect::<String>(), "bdc");
 }
 
 #[test]
 fn crdt_packed_lists() {
+    use crate::indexed::{IndexOp, IndexedList};
     use quorate::clock::Epoch;
     use quorate::crdt::{Crdt, Replica};
-    use crate::indexed::{IndexOp, IndexedList};
 
     let mut replica = Replica::new(NodeId(300), Epoch(70_000));
     let mut state = Crdt::<IndexedList<u8>>::default();
@@ -143,15 +151,16 @@ fn crdt_packed_lists() {
     let deltas = [("packed-insertion", insertion), ("packed-removal", removal), ("packed-bridge", bridge)];
     same_values("crdt-list", &deltas.map(|(name, delta)| (name, delta.packed())));
     let saved = state.save().unwrap();
-    same_bytes("crdt-list/packed-saved", &saved);
+    same_bytes("crdt-list/shaped-packed-saved", &saved);
+    assert_eq!(Crdt::from_saved(&read("crdt-list/packed-saved")).as_ref(), Ok(&state));
     assert!(Crdt::<IndexedList<u8>>::from_saved(&saved).unwrap().iter().eq(state.iter()));
 }
 
 #[test]
 fn crdt_saved_changes() {
+    use crate::indexed::{IndexOp, IndexedList};
     use quorate::clock::Epoch;
     use quorate::crdt::{Crdt, Replica};
-    use crate::indexed::{IndexOp, IndexedList};
 
     let mut replica = Replica::new(NodeId(300), Epoch(70_000));
     let mut state = Crdt::<IndexedList<u8>>::default();
@@ -160,23 +169,25 @@ fn crdt_saved_changes() {
     let base = state.seen().clone();
     let _ = state.apply(&mut replica, IndexOp::Remove(7)).unwrap();
     let saved = state.save().unwrap();
-    same_bytes("crdt-list/saved-with-changes", &saved);
-    let loaded = Crdt::<IndexedList<u8>>::from_saved(&saved).unwrap();
-    assert_eq!(loaded.patch(&base), state.patch(&base));
+    same_bytes("crdt-list/shaped-saved-with-changes", &saved);
+    for saved in [saved, read("crdt-list/saved-with-changes")] {
+        let loaded = Crdt::<IndexedList<u8>>::from_saved(&saved).unwrap();
+        assert_eq!(loaded.patch(&base), state.patch(&base));
+    }
 }
 
 #[cfg(feature = "derive")]
 #[test]
 fn crdt_documents() {
+    use crate::indexed::{IndexOp, IndexedList};
     use quorate::clock::Epoch;
     use quorate::crdt::{Crdt, Document, Fields, LwwMap, MapOp, MvRegister, PnCounter, Replica};
-    use crate::indexed::{IndexOp, IndexedList};
 
     #[derive(Clone, Debug, Default, PartialEq, Fields)]
     struct Card {
         title: MvRegister<String>,
         steps: IndexedList<char>,
-        votes: LwwMap<u16, PnCounter>,
+        votes: LwwMap<u16, crate::removable::Removable<PnCounter>>,
     }
 
     let mut replica = Replica::new(NodeId(300), Epoch(70_000));
@@ -190,4 +201,54 @@ fn crdt_documents() {
     same_values("crdt-document", &[("state", state.clone())]);
     let run = state.apply_all(&mut replica, ('a'..='z').map(IndexOp::Push).map(CardOp::Steps)).unwrap();
     same_values("crdt-document", &[("packed", run.packed())]);
+}
+
+/// Pins the hashes and labels of a shape, the hash of a lineage, and the records that carry them.
+#[test]
+fn crdt_shapes_and_lineages() {
+    use std::collections::BTreeMap;
+
+    use quorate::clock::Epoch;
+    use quorate::config::Member;
+    use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Config, Incarnation, Request};
+    use quorate::crdt::{Crdt, Document, Fields, GCounter, LwwRegister, RecordMap, RecordMapOp};
+    use quorate::durable::Record;
+    use quorate::id::RequestId;
+    use quorate::machine::{Effect, Input, Machine};
+    use quorate::time::Time;
+    use serde_json::{from_value, json};
+
+    #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    enum Note {
+        Empty,
+        Due { at: Option<i64>, tags: BTreeMap<String, (bool, u8, char)> },
+    }
+
+    #[derive(Clone, Debug, Default, PartialEq, Fields)]
+    struct Card {
+        note: LwwRegister<Note>,
+        votes: GCounter,
+    }
+
+    type Store = RecordMap<u32, Document<Card>>;
+    let member = Member { me: NodeId(300), config: Config::new(ClusterId(1), [NodeId(300)]).into() };
+    let replica = AntiEntropy::<Store>::new(Incarnation { member, epoch: Epoch(70_000) }).unwrap();
+    let due = Note::Due { at: Some(-1), tags: [("é".into(), (true, 200, 'x'))].into() };
+    let ops = (0..)
+        .zip([Note::Empty, due])
+        .map(|(key, note)| RecordMapOp::Insert(key, vec![CardOp::Note(note), CardOp::Votes(2)]));
+    let change = Request::ChangeAll { id: RequestId(1), wall_ms: 1_000_000, ops: ops.collect() };
+    let (replica, effects) = replica.stepped(Input::Request(change), Time::ZERO, &[]);
+    let entry = effects.into_iter().find_map(|effect| match effect {
+        Effect::Persist(Record::Append { entries, .. }) => entries.iter().next().cloned(),
+        _ => None,
+    });
+    same_values("crdt-entry", &[("shaped-delta", entry.unwrap())]);
+    same_values("crdt-cell", &[("lost", Cell::Lost { number: 300, state: replica.state().clone() })]);
+
+    let generation = json!({ "number": 2, "stable_events": 300, "author": 70_000 });
+    let snapshot = json!({ "state": replica.state(), "prunings": { "300": { "generation": generation, "closed": [] } } });
+    let mut copy = Crdt::<Store>::default();
+    Changes::State(from_value(snapshot).unwrap()).join_into(&mut copy);
+    same_bytes("crdt-document/pruned-saved", &copy.save().unwrap());
 }

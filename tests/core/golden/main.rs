@@ -12,12 +12,12 @@
 #![allow(clippy::disallowed_methods, reason = "an environment variable enables writing")]
 
 mod crdt;
-#[path = "../../../models/src/crdt/indexed.rs"]
-mod indexed;
 mod disk;
 mod gateway;
 #[path = "../../support/golden.rs"]
 mod golden;
+#[path = "../../../models/src/crdt/indexed.rs"]
+mod indexed;
 #[cfg(feature = "coordination")]
 mod keyspace;
 #[cfg(feature = "leaderless")]
@@ -25,6 +25,8 @@ mod leaderless;
 mod negotiated;
 #[cfg(feature = "derive")]
 mod record_map;
+#[path = "../../../models/src/crdt/removable.rs"]
+mod removable;
 mod replicated;
 #[cfg(feature = "rpc")]
 mod rpc;

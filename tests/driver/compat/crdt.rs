@@ -14,8 +14,8 @@ use quorate::crdt::{Document, Fields, LwwRegister, Plain, PnCounter};
 use quorate::driver::crdt::{Setup, SyncedCrdt};
 use quorate::id::NodeId;
 
-use crate::indexed::{IndexedList, IndexOp};
 use crate::fixture::{CLUSTER, Fixture, Network, ok, wait_until};
+use crate::indexed::{IndexOp, IndexedList};
 
 const REPLICAS: [NodeId; 2] = [NodeId(1), NodeId(2)];
 

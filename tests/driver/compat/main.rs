@@ -74,13 +74,13 @@
 
 #[cfg(feature = "derive")]
 mod crdt;
-#[cfg(feature = "derive")]
-#[path = "../../../models/src/crdt/indexed.rs"]
-mod indexed;
 mod disk;
 #[cfg(feature = "events")]
 mod events;
 mod fixture;
+#[cfg(feature = "derive")]
+#[path = "../../../models/src/crdt/indexed.rs"]
+mod indexed;
 #[cfg(feature = "coordination")]
 mod keyspace;
 #[cfg(feature = "leaderless")]

@@ -10,7 +10,7 @@ use quorate::driver::{MemoryStore, NodeError, StartError};
 use quorate::id::{ClusterId, NodeId};
 use quorate::time::Delay;
 
-use crate::indexed::{IndexedList, IndexOp};
+use crate::indexed::{IndexOp, IndexedList};
 
 #[derive(Clone, Default, PartialEq, Fields)]
 struct Shop {
@@ -162,7 +162,8 @@ fn replicas_run_on_one_thread_of_tokio() {
 
 #[test]
 fn two_writers_insert_before_their_own_neighbours() {
-    let nodes: [SyncedCrdt<IndexedList<char>>; 2] = pair().map(|setup| setup.start(MemoryStore::new()).unwrap());
+    let nodes: [SyncedCrdt<IndexedList<char>>; 2] =
+        pair().map(|setup| setup.start(MemoryStore::new()).unwrap());
     let updates = nodes.each_ref().map(SyncedCrdt::subscribe);
     let await_len = |node: usize, len| {
         while nodes[node].read(|text| text.len()) < len {

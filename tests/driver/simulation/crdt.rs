@@ -4,9 +4,7 @@ mod copies;
 mod editors;
 mod handle;
 mod limits;
-#[cfg(feature = "derive")]
 mod queue;
-#[cfg(feature = "derive")]
 mod records;
 mod subscriptions;
 mod workload;
@@ -19,7 +17,7 @@ use quorate::testing::simulation::Boot;
 
 type Item = usize;
 /// A count for each item. A change that takes effect twice shows in its count.
-type Stock = OrMap<Item, PnCounter>;
+type Stock = OrMap<Item, crate::removable::Removable<PnCounter>>;
 type Replica = SyncedCrdt<Stock>;
 type Counts = BTreeMap<Item, i128>;
 

@@ -14,11 +14,8 @@ mod bursts;
 mod calls;
 #[cfg(feature = "coordination")]
 mod coordination;
-#[cfg(feature = "crdt")]
-mod crdt;
 #[cfg(feature = "derive")]
-#[path = "../../../models/src/crdt/indexed.rs"]
-mod indexed;
+mod crdt;
 #[cfg(feature = "raft")]
 mod disk;
 #[cfg(feature = "events")]
@@ -31,12 +28,18 @@ mod families;
 mod harness;
 #[cfg(all(feature = "histories", any(feature = "leaderless", feature = "raft")))]
 mod history;
+#[cfg(feature = "derive")]
+#[path = "../../../models/src/crdt/indexed.rs"]
+mod indexed;
 #[cfg(all(feature = "commit", feature = "raft", feature = "saga"))]
 mod long_lists;
 #[cfg(any(feature = "commit", all(feature = "saga", feature = "tokio")))]
 mod queueing;
 #[cfg(all(feature = "histories", feature = "leaderless"))]
 mod registers;
+#[cfg(feature = "derive")]
+#[path = "../../../models/src/crdt/removable.rs"]
+mod removable;
 #[cfg(all(feature = "saga", feature = "tokio"))]
 mod sagas;
 #[cfg(all(feature = "histories", feature = "raft"))]

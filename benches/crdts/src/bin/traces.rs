@@ -19,14 +19,23 @@ use automerge::{AutoCommit, ObjId, ObjType, ROOT, ReadDoc as _};
 use harness::{allocations, cpu_time};
 use loro::{ExportMode, LoroDoc, LoroText};
 use quorate::clock::Epoch;
-use quorate::crdt::{Crdt, List, ListOp, Replica};
+use quorate::crdt::{Crdt, List, Replica};
 use quorate::id::NodeId;
 use serde_json::Value;
 
 const USAGE: &str = "usage: traces FOLDER [--no-automerge]";
 const ROUNDS: usize = 3;
-const LINES: [&str; 6] =
-    ["replay, ms", "heap, MB", "save, ms", "saved, kB", "load and read, ms", "catching up one edit, B"];
+const LINES: [&str; 8] = [
+    "replay, ms",
+    "heap, MB",
+    "first save, ms",
+    "save after an edit, ms",
+    "saved, kB",
+    "load and read, ms",
+    "load, edit and read, ms",
+    "catching up one edit, B",
+];
+const KEYSTROKE: Edit<'static> = Edit { at: 0, removed: 0, inserted: "x" };
 
 type Round = fn(&[Edit<'_>], &str) -> [f64; LINES.len()];
 
@@ -41,7 +50,8 @@ trait Library {
     fn new() -> Self;
     fn edit(&mut self, edit: &Edit<'_>);
     fn save(&mut self) -> Vec<u8>;
-    fn read(saved: &[u8]) -> String;
+    fn load(saved: &[u8]) -> Self;
+    fn read(&self) -> String;
     /// Makes an edit, and then computes what a replica without it lacks.
     fn catch_up(&mut self, edit: &Edit<'_>) -> Vec<u8>;
 }
@@ -54,17 +64,21 @@ impl Library for Quorate {
     }
 
     fn edit(&mut self, edit: &Edit<'_>) {
-        let splice =
-            ListOp::Splice { index: edit.at, remove: edit.removed, values: edit.inserted.chars().collect() };
-        black_box(&self.0.apply(&mut self.1, splice).unwrap());
+        for op in self.0.splice_ops(edit.at..edit.at + edit.removed, edit.inserted.chars()).unwrap() {
+            black_box(&self.0.apply(&mut self.1, op).unwrap());
+        }
     }
 
     fn save(&mut self) -> Vec<u8> {
         self.0.save().unwrap()
     }
 
-    fn read(saved: &[u8]) -> String {
-        Crdt::<List<char>>::from_saved(saved).unwrap().iter().collect()
+    fn load(saved: &[u8]) -> Self {
+        Self(Crdt::from_saved(saved).unwrap(), Replica::new(NodeId(2), Epoch(u64::MAX)))
+    }
+
+    fn read(&self) -> String {
+        self.0.iter().collect()
     }
 
     fn catch_up(&mut self, edit: &Edit<'_>) -> Vec<u8> {
@@ -92,9 +106,14 @@ impl Library for Automerge {
         self.0.save()
     }
 
-    fn read(saved: &[u8]) -> String {
+    fn load(saved: &[u8]) -> Self {
         let doc = AutoCommit::load(saved).unwrap();
-        doc.text(doc.get(ROOT, "text").unwrap().unwrap().1).unwrap()
+        let text = doc.get(ROOT, "text").unwrap().unwrap().1;
+        Self(doc, text)
+    }
+
+    fn read(&self) -> String {
+        self.0.text(&self.1).unwrap()
     }
 
     fn catch_up(&mut self, edit: &Edit<'_>) -> Vec<u8> {
@@ -123,10 +142,14 @@ impl Library for Loro {
         self.0.export(ExportMode::Snapshot).unwrap()
     }
 
-    fn read(saved: &[u8]) -> String {
-        let Self(doc, text) = Self::new();
-        doc.import(saved).unwrap();
-        text.to_string()
+    fn load(saved: &[u8]) -> Self {
+        let loaded = Self::new();
+        loaded.0.import(saved).unwrap();
+        loaded
+    }
+
+    fn read(&self) -> String {
+        self.1.to_string()
     }
 
     fn catch_up(&mut self, edit: &Edit<'_>) -> Vec<u8> {
@@ -146,9 +169,16 @@ fn round<L: Library>(edits: &[Edit<'_>], expected: &str) -> [f64; LINES.len()] {
     let (replay, heap) = allocations::count(|| millis(|| edits.iter().for_each(|edit| text.edit(edit))));
     let mut saved = Vec::new();
     let save = millis(|| saved = text.save());
-    let load = millis(|| assert!(L::read(&saved) == expected, "the text differs from the trace"));
-    let patch = text.catch_up(&Edit { at: 0, removed: 0, inserted: "x" });
-    [replay, heap.retained as f64 / 1e6, save, saved.len() as f64 / 1e3, load, patch.len() as f64]
+    let load = millis(|| assert!(L::load(&saved).read() == expected, "the text differs from the trace"));
+    let load_and_edit = millis(|| {
+        let mut loaded = L::load(&saved);
+        loaded.edit(&KEYSTROKE);
+        black_box(loaded.read());
+    });
+    let patch = text.catch_up(&KEYSTROKE);
+    let save_again = millis(|| drop(black_box(text.save())));
+    let (heap, saved) = (heap.retained as f64 / 1e6, saved.len() as f64 / 1e3);
+    [replay, heap, save, save_again, saved, load, load_and_edit, patch.len() as f64]
 }
 
 /// The edits of a trace, and its final text.

@@ -5,12 +5,16 @@ use std::collections::BTreeMap;
 
 use arbitrary::{Result as Drawn, Unstructured};
 use quorate::clock::Epoch;
-use quorate::crdt::{Crdt, Delta, Document, Fields, GCounter, LwwMap, LwwRegister, MapOp, OrMap, Plain, PnCounter, RemoveWinsSet, Replica, SetOp};
+use quorate::crdt::{
+    Crdt, Delta, Document, Fields, GCounter, LwwMap, LwwRegister, MapOp, OrMap, Plain, PnCounter,
+    RemoveWinsSet, Replica, SetOp,
+};
 use quorate::id::NodeId;
 use quorate_check::fuzz::Outcome;
 use quorate_check::spec::ensure;
 
-use crate::crdt::indexed::{IndexedList, IndexOp};
+use crate::crdt::indexed::{IndexOp, IndexedList};
+use crate::crdt::removable::Removable;
 
 const SEQUENTIAL: &str = "a local change acts as on a plain list or map";
 const REPORTED: &str = "a join reports every key whose value it changes";
@@ -28,7 +32,7 @@ pub(super) struct Board {
     steps: IndexedList<u8>,
     names: OrMap<u8, LwwRegister<u8>>,
     tags: OrMap<u8, RemoveWinsSet<u8>>,
-    votes: LwwMap<u8, PnCounter>,
+    votes: LwwMap<u8, Removable<PnCounter>>,
 }
 
 pub(super) type State = Crdt<Document<Board>>;
@@ -77,9 +81,11 @@ fn arbitrary_edit(list: &IndexedList<u8>, value: u8, u: &mut Unstructured<'_>) -
         5 => IndexOp::MoveItem { item, to },
         6 if from != to => IndexOp::MoveBefore { item, neighbour },
         7 if from != to => IndexOp::MoveAfter { item, neighbour },
-        8 if from < to => {
-            IndexOp::Splice { index: from, remove: to - from - 1, values: vec![value; usize::from(value % 4)] }
-        }
+        8 if from < to => IndexOp::Splice {
+            index: from,
+            remove: to - from - 1,
+            values: vec![value; usize::from(value % 4)],
+        },
         _ => IndexOp::RemoveItem(item),
     })
 }

@@ -3,8 +3,8 @@
 use quorate::crdt::{Crdt, Document, Fields, GCounter, LwwMap, LwwSet, MapOp, OrMap};
 use quorate::id::NodeId;
 
-use crate::crdt::indexed::{IndexedList};
 use super::Network;
+use crate::crdt::indexed::IndexedList;
 
 #[derive(Clone, Debug, Default, PartialEq, Fields)]
 pub(super) struct Board {

@@ -6,8 +6,8 @@ mod order;
 mod runs;
 mod strays;
 
-use crate::crdt::indexed;
 use super::{Dice, Generator, Run, record, repeat, replicas, sometimes};
+use crate::crdt::indexed;
 use group::{Group, NODES, Past, Step};
 
 const STEPS: usize = 100;

@@ -12,10 +12,15 @@ mod reference;
 mod rules;
 mod states;
 
-use quorate::crdt::{AddWinsSet, BoundedCounter, Crdt, DisableWinsFlag, Document, EnableWinsFlag, Fields, GCounter, GSet, LwwMap, LwwRegister, LwwSet, MaxRegister, MinRegister, MvRegister, OrMap, Plain, PnCounter, RecordMap, RemoveWinsSet, TwoPhaseSet};
+use quorate::crdt::{
+    AddWinsSet, BoundedCounter, Crdt, DisableWinsFlag, Document, EnableWinsFlag, Fields, GCounter, GSet,
+    LwwMap, LwwRegister, LwwSet, MaxRegister, MinRegister, MvRegister, OrMap, Plain, PnCounter, RecordMap,
+    RemoveWinsSet, TwoPhaseSet,
+};
 
-use crate::crdt::indexed::{IndexedList};
 use super::{Dice, Generator, Run, record, repeat, sometimes};
+use crate::crdt::indexed::IndexedList;
+use crate::crdt::removable::Removable;
 use reference::{Editor, Part};
 use rules::Rules;
 
@@ -55,7 +60,7 @@ struct Unreadable {
 
 #[derive(Clone, Debug, Default, PartialEq, Fields)]
 struct Card {
-    count: PnCounter,
+    count: Removable<PnCounter>,
     last: LwwRegister<u8>,
     all: MvRegister<u8>,
     least: MinRegister<u8>,
@@ -68,7 +73,7 @@ struct Card {
     items: IndexedList<u8>,
     removed: RemoveWinsSet<u8>,
     timed: LwwSet<u8>,
-    counts: LwwMap<u8, PnCounter>,
+    counts: LwwMap<u8, Removable<PnCounter>>,
     versions: RecordMap<u8, PnCounter>,
 }
 

@@ -54,6 +54,11 @@ impl<S: DotStore> Peer<S> {
     pub(super) fn is_idle(&self) -> bool {
         self.ledger.next_due().is_none()
     }
+
+    /// Whether it knows that it is no member. It then keeps asking for changes.
+    pub(super) fn is_retired(&self) -> bool {
+        self.machine.members().all(|member| member != self.run.member.me)
+    }
 }
 
 #[derive(Clone)]
@@ -192,7 +197,7 @@ impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
         self.peers.iter().all(|peer| peer.machine.digest() == self.peers[0].machine.digest())
     }
 
-    /// All replicas must become equal within 30 intervals, and later cancel their timers.
+    /// All replicas must become equal within 30 intervals, and the members must later cancel their timers.
     #[track_caller]
     pub(super) fn settle(&mut self) {
         for interval in 0..160 {
@@ -202,11 +207,14 @@ impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
         }
         for peer in &self.peers {
             assert!(encoded(peer.machine.state()) == encoded(self.peers[0].machine.state()));
-            assert!(!peer.notices.iter().any(|notice| matches!(notice, Notice::Rejected { .. } | Notice::ChangedType { .. })));
-            assert_eq!(
-                (peer.ledger.next_due(), peer.machine.check_durable_state(&peer.disk)),
-                (None, Ok(()))
+            assert!(
+                !peer
+                    .notices
+                    .iter()
+                    .any(|notice| matches!(notice, Notice::Rejected { .. } | Notice::ChangedType { .. }))
             );
+            assert!(peer.is_idle() || peer.is_retired(), "a member is silent");
+            assert_eq!(peer.machine.check_durable_state(&peer.disk), Ok(()));
         }
     }
 }

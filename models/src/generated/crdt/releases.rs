@@ -4,8 +4,8 @@
 
 use quorate::crdt::{Crdt, Delta, Document, MapOp, OrMap, Replica, SetOp};
 
-use crate::crdt::indexed::IndexOp;
 use super::{Dice, Generator, Run, encoded, entries, received, replicas, sometimes};
+use crate::crdt::indexed::IndexOp;
 
 macro_rules! release {
     ($name:ident, variants: [$($variant:tt)*], fields: [$($field:tt)*]) => {
@@ -96,7 +96,10 @@ fn compare_releases(dice: &mut Dice, run: &mut Run) {
                 newer[0].join_patch(&received(&older.patch(newer[0].seen()).packed())).unwrap();
                 assert!(newer[0] == merged, "a patch of the older release lacks nothing");
             }
-            4 => assert_eq!(older.merge_reporting(&received(&newer[1])).unwrap(), twin.merge_reporting(&newer[1]).unwrap()),
+            4 => assert_eq!(
+                older.merge_reporting(&received(&newer[1])).unwrap(),
+                twin.merge_reporting(&newer[1]).unwrap()
+            ),
             _ => {}
         }
         if deltas.len() > 4 {

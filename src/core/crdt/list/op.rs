@@ -122,7 +122,11 @@ impl<T> List<T> {
     pub fn move_op(&self, from: usize, to: usize) -> Result<ListOp<T>, Refusal> {
         let item = self.existing_id(from)?;
         let neighbour = self.existing_id(to)?;
-        Ok(if from < to { ListOp::MoveAfter { item, neighbour } } else { ListOp::MoveBefore { item, neighbour } })
+        Ok(if from < to {
+            ListOp::MoveAfter { item, neighbour }
+        } else {
+            ListOp::MoveBefore { item, neighbour }
+        })
     }
 
     /// Returns the operations that replace the items in `range` with `values`: one, or none if nothing would change.

@@ -91,7 +91,9 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for List<T> {
 }
 
 impl<T> List<T> {
-    fn checked(read: Read<ByActor<T>, ByActor<Place>, PackedList<T, Place>, NoShape>) -> Result<Self, &'static str> {
+    fn checked(
+        read: Read<ByActor<T>, ByActor<Place>, PackedList<T, Place>, NoShape>,
+    ) -> Result<Self, &'static str> {
         let PackedList { items, heads, continuations } = match read {
             Read::Plain(items, places) => return Ok(Self::indexed(entries(items)?, entries(places)?)),
             Read::Packed(packed) => packed,
@@ -294,8 +296,13 @@ enum Field {
     Other,
 }
 
-impl<'de, First: Deserialize<'de>, Second: Deserialize<'de>, Packed: Deserialize<'de>, WithShape: Deserialize<'de>> Visitor<'de>
-    for EitherForm<First, Second, Packed, WithShape>
+impl<
+    'de,
+    First: Deserialize<'de>,
+    Second: Deserialize<'de>,
+    Packed: Deserialize<'de>,
+    WithShape: Deserialize<'de>,
+> Visitor<'de> for EitherForm<First, Second, Packed, WithShape>
 {
     type Value = Read<First, Second, Packed, WithShape>;
 

@@ -166,7 +166,12 @@ impl Walker {
         self.part = outer;
     }
 
-    fn within(&mut self, label: u32, field: Option<&'static str>, walk: impl FnOnce(&mut Self) -> Walked) -> Walked {
+    fn within(
+        &mut self,
+        label: u32,
+        field: Option<&'static str>,
+        walk: impl FnOnce(&mut Self) -> Walked,
+    ) -> Walked {
         let outer = self.part;
         self.part = self.child(label, field);
         walk(self)?;
@@ -251,10 +256,23 @@ impl<'a> Serializer for &'a mut Walker {
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: &str, value: &T) -> Walked {
         let is_replicated = matches!(
             name,
-            "AddWinsSet" | "RemoveWinsSet" | "LwwSet" | "GSet" | "TwoPhaseSet"
-                | "EnableWinsFlag" | "DisableWinsFlag" | "GCounter" | "PnCounter" | "BoundedCounter"
-                | "MvRegister" | "LwwRegister" | "MinRegister" | "MaxRegister"
-                | "OrMap" | "LwwMap" | "RecordMap"
+            "AddWinsSet"
+                | "RemoveWinsSet"
+                | "LwwSet"
+                | "GSet"
+                | "TwoPhaseSet"
+                | "EnableWinsFlag"
+                | "DisableWinsFlag"
+                | "GCounter"
+                | "PnCounter"
+                | "BoundedCounter"
+                | "MvRegister"
+                | "LwwRegister"
+                | "MinRegister"
+                | "MaxRegister"
+                | "OrMap"
+                | "LwwMap"
+                | "RecordMap"
         );
         if is_replicated {
             self.note_name(name);
@@ -266,7 +284,13 @@ impl<'a> Serializer for &'a mut Walker {
         self.variant(index, variant, 0).finish()
     }
 
-    fn serialize_newtype_variant<T: Serialize + ?Sized>(self, _: &str, index: u32, variant: &str, value: &T) -> Walked {
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        _: &str,
+        index: u32,
+        variant: &str,
+        value: &T,
+    ) -> Walked {
         let members = self.variant(index, variant, 1);
         value.serialize(&mut *members.walker)?;
         members.finish()

@@ -74,7 +74,10 @@ pub enum Request<O> {
 /// A notice to the application.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "serde", serde(bound(deserialize = "S: DotStore + serde::Serialize + serde::Deserialize<'de>")))]
+#[cfg_attr(
+    feature = "serde",
+    serde(bound(deserialize = "S: DotStore + serde::Serialize + serde::Deserialize<'de>"))
+)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 #[non_exhaustive]
 pub enum Notice<S> {
@@ -138,7 +141,10 @@ pub enum Notice<S> {
 /// A message between replicas.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "serde", serde(bound(deserialize = "S: DotStore + serde::Serialize + serde::Deserialize<'de>")))]
+#[cfg_attr(
+    feature = "serde",
+    serde(bound(deserialize = "S: DotStore + serde::Serialize + serde::Deserialize<'de>"))
+)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 #[non_exhaustive]
 #[allow(clippy::large_enum_variant, reason = "the large variant is the usual one")]
@@ -214,7 +220,10 @@ pub enum Purpose {
 /// Changes in a message, and in the log of a replica.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "serde", serde(bound(deserialize = "S: DotStore + serde::Serialize + serde::Deserialize<'de>")))]
+#[cfg_attr(
+    feature = "serde",
+    serde(bound(deserialize = "S: DotStore + serde::Serialize + serde::Deserialize<'de>"))
+)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 #[allow(clippy::exhaustive_enums, reason = "its bytes are versioned on disk and on the wire")]
 pub enum Changes<S> {
@@ -237,7 +246,8 @@ impl<S: DotStore> Changes<S> {
             Self::Delta(delta) => state.join(delta),
             // Replicas compare their prunings by digests, so these patches have no lineage.
             Self::Patch(patch) => {
-                patch.has_base(state) && state.join_store(&patch.rest.store, &patch.rest.history, Scope::States)
+                patch.has_base(state)
+                    && state.join_store(&patch.rest.store, &patch.rest.history, Scope::States)
             }
             Self::State(snapshot) => {
                 state.clone_from(&snapshot.state);

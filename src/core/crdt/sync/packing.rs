@@ -4,12 +4,12 @@
 //! Both are undone as changes enter the machine, because the lists of a packed value have no index, and
 //! because an application may pass the changes in a notice on to a program that cannot read checks.
 
-use super::{AntiEntropy, Changes, Message, Snapshot};
 use super::short::{Body, ShortMessage};
-use crate::crdt::{DotStore, Patch};
+use super::{AntiEntropy, Changes, Message, Snapshot};
 use crate::crdt::kernel::{History, Part};
 use crate::crdt::packing::Form;
 use crate::crdt::shape::Shape;
+use crate::crdt::{DotStore, Patch};
 use crate::machine::Capabilities;
 use crate::versions::EPOCH_ENDS;
 
@@ -22,7 +22,8 @@ impl<S: DotStore> Message<S> {
         let is_unknown = !peer.contains(EPOCH_ENDS);
         match &mut self {
             Self::State { .. } if is_unknown => return self.split_ends().0.for_older(peer),
-            Self::Exchange { changes, .. } | Self::Short(ShortMessage { body: Body::Exchange(_, changes), .. })
+            Self::Exchange { changes, .. }
+            | Self::Short(ShortMessage { body: Body::Exchange(_, changes), .. })
                 if is_unknown =>
             {
                 *changes = Changes::None;
@@ -39,7 +40,8 @@ impl<S: DotStore> Message<S> {
 
     pub(super) fn remove_check(&mut self) {
         let history = match self {
-            Self::Exchange { changes, .. } | Self::Short(ShortMessage { body: Body::Exchange(_, changes), .. }) => {
+            Self::Exchange { changes, .. }
+            | Self::Short(ShortMessage { body: Body::Exchange(_, changes), .. }) => {
                 changes.parts().map(|(_, history)| history)
             }
             Self::State { snapshot, .. } => Some(&mut snapshot.state.history),

@@ -77,7 +77,10 @@ crate::id::no_nodes_inside!(Generation, Pruning);
 /// A complete state, with the latest pruning of each node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "serde", serde(bound(deserialize = "S: DotStore + serde::Serialize + serde::Deserialize<'de>")))]
+#[cfg_attr(
+    feature = "serde",
+    serde(bound(deserialize = "S: DotStore + serde::Serialize + serde::Deserialize<'de>"))
+)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub struct Snapshot<S> {
     pub(in crate::crdt) state: Crdt<S>,

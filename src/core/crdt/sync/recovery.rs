@@ -36,7 +36,10 @@ const LOG: LogId = LogId(0);
 /// The value of a durable cell.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "serde", serde(bound(deserialize = "S: DotStore + serde::Serialize + serde::Deserialize<'de>")))]
+#[cfg_attr(
+    feature = "serde",
+    serde(bound(deserialize = "S: DotStore + serde::Serialize + serde::Deserialize<'de>"))
+)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 #[non_exhaustive]
 pub enum Cell<S> {
@@ -114,10 +117,7 @@ impl<S: DotStore> AntiEntropy<S> {
 
     /// The records that initialise a new store with `state`.
     #[cfg(feature = "std")]
-    pub(crate) fn first_records(
-        owner: Identity,
-        state: &Crdt<S>,
-    ) -> [Record<Cell<S>, Changes<S>>; 2] {
+    pub(crate) fn first_records(owner: Identity, state: &Crdt<S>) -> [Record<Cell<S>, Changes<S>>; 2] {
         let whole = Snapshot { state: state.clone(), prunings: BTreeMap::new() };
         let identity = Cell::Identity { owner, epoch: Epoch(0) };
         [

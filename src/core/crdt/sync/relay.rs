@@ -202,7 +202,8 @@ impl<S: DotStore> AntiEntropy<S> {
     /// The members to ask in this sync interval.
     pub(super) fn next_to_ask(&mut self) -> Vec<NodeId> {
         let must_poll = self.must_poll();
-        let pending: Vec<NodeId> = self.others().filter(|peer| must_poll || self.needs_digest(*peer)).collect();
+        let pending: Vec<NodeId> =
+            self.others().filter(|peer| must_poll || self.needs_digest(*peer)).collect();
         let width = self.config.fan_out;
         if pending.len() <= width.saturating_mul(MAX_ROTATION_INTERVALS) {
             return self.rotate(pending, width);

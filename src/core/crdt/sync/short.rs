@@ -25,7 +25,10 @@ const EPOCH_BYTES: usize = 32;
 /// A message with a [short digest](super#short-digests).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "serde", serde(bound(deserialize = "S: DotStore + serde::Serialize + serde::Deserialize<'de>")))]
+#[cfg_attr(
+    feature = "serde",
+    serde(bound(deserialize = "S: DotStore + serde::Serialize + serde::Deserialize<'de>"))
+)]
 pub struct ShortMessage<S> {
     hash: DigestHash,
     /// The sender's events of the most recently active epochs, from which the receiver reconstructs the
@@ -37,7 +40,10 @@ pub struct ShortMessage<S> {
 /// A [`Message`] without its digest.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "serde", serde(bound(deserialize = "S: DotStore + serde::Serialize + serde::Deserialize<'de>")))]
+#[cfg_attr(
+    feature = "serde",
+    serde(bound(deserialize = "S: DotStore + serde::Serialize + serde::Deserialize<'de>"))
+)]
 #[allow(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 pub(super) enum Body<S> {
     Exchange(Purpose, Changes<S>),

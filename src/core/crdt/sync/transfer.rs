@@ -110,7 +110,9 @@ impl<S> TransferMessage<S> {
     /// Makes this offer name the message without its check. Returns false if that encoding is gone, because
     /// the peer has replied as a newer release before.
     pub(super) const fn offer_unchecked(&mut self) -> bool {
-        let (Some(unchecked), Body::Offer { length, .. }) = (self.unchecked, &mut self.body) else { return false };
+        let (Some(unchecked), Body::Offer { length, .. }) = (self.unchecked, &mut self.body) else {
+            return false;
+        };
         (self.header, *length) = unchecked;
         true
     }
@@ -225,12 +227,7 @@ impl<S: DotStore> AntiEntropy<S> {
         offer
     }
 
-    fn offer(
-        &mut self,
-        outgoing: &Outgoing,
-        digest: Digest,
-        cx: &impl Context<Self>,
-    ) -> Message<S> {
+    fn offer(&mut self, outgoing: &Outgoing, digest: Digest, cx: &impl Context<Self>) -> Message<S> {
         let length = outgoing.bytes.len() as u64;
         if !outgoing.has_changes {
             return outgoing.header().with(Body::DigestOffer { length });

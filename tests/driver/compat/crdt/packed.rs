@@ -16,9 +16,9 @@ use quorate::durable::DurableState;
 use quorate::id::{LogId, NodeId};
 use serde::Serialize;
 
-use crate::indexed::{IndexOp};
 use super::{REPLICAS, Replica, Trip, TripOp, open, setup, stop};
 use crate::fixture::{Fixture, Network, ok, wait_until};
+use crate::indexed::IndexOp;
 
 type Reader = StoreReader<Cell<Document<Trip>>, Changes<Document<Trip>>>;
 

@@ -4,12 +4,12 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate::crdt::{DotStore};
+use quorate::crdt::DotStore;
 use quorate::driver::crdt::SyncedCrdt;
 use quorate::testing::simulation::{Boot, Simulation};
 
-use crate::indexed::{IndexedList, IndexOp};
 use super::setup_of;
+use crate::indexed::{IndexOp, IndexedList};
 
 type Queue = SyncedCrdt<IndexedList<u64>>;
 

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use quorate::crdt::{MapOp};
+use quorate::crdt::MapOp;
 
-use crate::crdt::indexed::{IndexOp};
 use super::super::board::{BoardOp, Boards};
 use super::super::{at_most, entries};
 use super::group::TRAIL;
 use super::{Dice, Run};
+use crate::crdt::indexed::IndexOp;
 
 pub(super) const STEPS: usize = 200;
 pub(super) const CHANGES: usize = 60;
@@ -104,9 +104,10 @@ impl Workload {
         let from = dice.index(ITEMS);
         let ops = match self {
             Self::Queue => [IndexOp::Push(number), IndexOp::Remove(1)],
-            Self::Moves => {
-                [IndexOp::Move { from, to: (from + 1) % ITEMS }, IndexOp::Move { from, to: dice.index(ITEMS) }]
-            }
+            Self::Moves => [
+                IndexOp::Move { from, to: (from + 1) % ITEMS },
+                IndexOp::Move { from, to: dice.index(ITEMS) },
+            ],
             Self::Corrections => [IndexOp::Insert(from, number), IndexOp::Remove(from)],
             Self::RemovedLists => {
                 let mut ops = vec![update(number + 1, IndexOp::Push(0)); 4];

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use quorate::crdt::{Crdt, Delta, ListFollower, Replica};
 
-use super::indexed::{IndexedList, IndexOp};
+use super::indexed::{IndexOp, IndexedList};
 use super::replicas;
 
 type Numbers = Crdt<IndexedList<usize>>;

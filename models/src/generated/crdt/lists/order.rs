@@ -6,8 +6,8 @@ use quorate::clock::Epoch;
 use quorate::crdt::{Crdt, ItemId, Refusal, Replica};
 use quorate::id::NodeId;
 
-use crate::crdt::indexed::{IndexedList, IndexOp};
 use super::{Dice, Run, record, replicas};
+use crate::crdt::indexed::{IndexOp, IndexedList};
 
 type Key = Vec<(u8, usize, usize)>;
 type Numbers = Crdt<IndexedList<usize>>;

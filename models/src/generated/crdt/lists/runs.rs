@@ -2,9 +2,9 @@
 
 use quorate::crdt::{Crdt, Delta, ListFollower, MapOp, OrMap, Replica};
 
-use crate::crdt::indexed::{IndexedList, IndexOp};
 use super::super::{encoded, received};
 use super::{Dice, Run, replicas};
+use crate::crdt::indexed::{IndexOp, IndexedList};
 
 type Numbers = Crdt<IndexedList<usize>>;
 type Lists = Crdt<OrMap<usize, IndexedList<usize>>>;
@@ -105,7 +105,7 @@ pub(super) fn join_patches(dice: &mut Dice, _: &mut Run) {
                 if has_base {
                     twin.merge(&states[from]).unwrap();
                 }
-                states[at].join_patch(&patch).unwrap();
+                assert_eq!(states[at].join_patch(&patch).is_ok(), has_base);
                 assert!(states[at] == twin, "a patch is joined exactly if it follows");
             }
             _ => {
@@ -113,9 +113,11 @@ pub(super) fn join_patches(dice: &mut Dice, _: &mut Run) {
                 let ops = [(); 2].map(|()| match draw(4) {
                     0 => IndexOp::Push(0),
                     1 => IndexOp::Remove(0),
-                    _ => {
-                        IndexOp::Splice { index: draw(2), remove: draw(3), values: vec![usize::MAX; draw(20)] }
-                    }
+                    _ => IndexOp::Splice {
+                        index: draw(2),
+                        remove: draw(3),
+                        values: vec![usize::MAX; draw(20)],
+                    },
                 });
                 let ops = ops.map(|op| MapOp::Update(draw(2), op));
                 deltas.extend(states[at].apply_all(&mut authors[at], ops));

@@ -7,9 +7,9 @@ use quorate::crdt::{Crdt, Document, MapOp};
 use quorate::durable::Record;
 use quorate::id::LogId;
 
-use crate::crdt::indexed::{IndexOp};
 use super::super::board::{Board, BoardOp, Boards};
 use super::{Dice, Run};
+use crate::crdt::indexed::IndexOp;
 
 const COLLECTOR: usize = 0;
 const AWAY: usize = 1;

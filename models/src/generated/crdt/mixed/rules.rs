@@ -2,12 +2,17 @@
 
 use std::fmt::Debug;
 
-use quorate::crdt::{AddWinsSet, BoundedCounter, BoundedOp, DisableWinsFlag, DotStore, EnableWinsFlag, GSet, LwwMap, LwwRegister, LwwSet, MapOp, MaxRegister, MinRegister, MvRegister, OrMap, PnCounter, RecordMap, RecordMapOp, Refusal, RemoveWinsSet, SetOp, TwoPhaseSet};
+use quorate::crdt::{
+    AddWinsSet, BoundedCounter, BoundedOp, DisableWinsFlag, DotStore, EnableWinsFlag, GSet, LwwMap,
+    LwwRegister, LwwSet, MapOp, MaxRegister, MinRegister, MvRegister, OrMap, PnCounter, RecordMap,
+    RecordMapOp, Refusal, RemoveWinsSet, SetOp, TwoPhaseSet,
+};
 use quorate::id::NodeId;
 
-use crate::crdt::indexed::{IndexedList, IndexOp};
 use super::record;
 use super::reference::{Editor, Part, sorted};
+use crate::crdt::indexed::{IndexOp, IndexedList};
+use crate::crdt::removable::Removable;
 
 const KEYS: u8 = 2;
 const ELEMENTS: u8 = 3;
@@ -55,6 +60,16 @@ impl Rules for PnCounter {
 }
 
 /// The writes below each node are the changes of its rights.
+impl Rules for Removable<PnCounter> {
+    fn edit(editor: &mut Editor<'_>) -> i64 {
+        PnCounter::edit(editor)
+    }
+
+    fn check(&self, part: &Part) {
+        PnCounter::check(self, part);
+    }
+}
+
 impl Rules for BoundedCounter {
     fn edit(editor: &mut Editor<'_>) -> BoundedOp {
         let me = editor.actor().node.0.try_into().unwrap();
