@@ -22,6 +22,8 @@ const ELEMENTS: u64 = 100_000;
 const OPERATIONS: u64 = 10_000;
 /// Operations between two readings of the clock.
 const WINDOW: u64 = 200;
+/// Actors in the large counter.
+const ACTORS: u64 = 1000;
 const ROUNDS: usize = 7;
 
 type Ours = Crdt<AddWinsSet<u64>>;
@@ -33,9 +35,9 @@ fn element(number: u64) -> u64 {
 }
 
 /// Measurements of one library in one round, in the order of [`LINES`].
-type Round = [f64; 9];
+type Round = [f64; 10];
 
-const LINES: [(&str, &str); 9] = [
+const LINES: [(&str, &str); 10] = [
     ("add an element, with its delta", "ns"),
     ("remove an element, with its delta", "ns"),
     ("join a delta that adds an element", "ns"),
@@ -45,6 +47,7 @@ const LINES: [(&str, &str); 9] = [
     ("merge two equal sets", "µs"),
     ("heap for each element", "bytes"),
     ("increment a counter of 3 actors", "ns"),
+    ("join an increment among 1,000 actors", "ns"),
 ];
 
 /// The time of one operation in nanoseconds, in one of the faster windows of [`WINDOW`] operations.
@@ -130,7 +133,18 @@ fn ours() -> Round {
     let increment = time_short(|| {
         black_box(&black_box(&mut counter).apply(&mut replicas[1], 1));
     });
-    [add, remove, join, blocks, merge, merge_opposite, merge_equal, heap, increment]
+    [add, remove, join, blocks, merge, merge_opposite, merge_equal, heap, increment, our_counter_join()]
+}
+
+fn our_counter_join() -> f64 {
+    let mut counter = Crdt::<GCounter>::default();
+    let mut replicas: Vec<_> = (0..ACTORS).map(|node| Replica::new(NodeId(node), Epoch(node))).collect();
+    replicas.iter_mut().for_each(|replica| drop(counter.apply(replica, 1)));
+    let mut remote = counter.clone();
+    let actors = (0..OPERATIONS).map(|number| usize::try_from(element(number) % ACTORS).unwrap());
+    let deltas: Vec<_> = actors.flat_map(|actor| remote.apply(&mut replicas[actor], 1)).collect();
+    let mut deltas = deltas.iter();
+    time(OPERATIONS, |_| deltas.next().into_iter().for_each(|delta| _ = black_box(counter.join(delta))))
 }
 
 /// A set of [`ELEMENTS`].
@@ -189,11 +203,24 @@ fn theirs() -> Round {
         let operation = black_box(&counter).inc(2);
         counter.apply(black_box(operation));
     });
-    [add, remove, join, blocks, merge, merge_opposite, merge_equal, heap, increment]
+    [add, remove, join, blocks, merge, merge_opposite, merge_equal, heap, increment, their_counter_join()]
+}
+
+fn their_counter_join() -> f64 {
+    let mut counter = crdts::GCounter::<u64>::new();
+    (0..ACTORS).for_each(|actor| counter.apply(counter.inc(actor)));
+    let mut remote = counter.clone();
+    let increment = |number| {
+        let operation = remote.inc(element(number) % ACTORS);
+        remote.apply(operation);
+        operation
+    };
+    let mut operations = Vec::from_iter((0..OPERATIONS).map(increment)).into_iter();
+    time(OPERATIONS, |_| operations.next().into_iter().for_each(|operation| black_box(&mut counter).apply(operation)))
 }
 
 fn main() {
-    let mut best = [[f64::MAX; 9]; 2];
+    let mut best = [[f64::MAX; 10]; 2];
     for _ in 0..ROUNDS {
         for (best, round) in best.iter_mut().zip([ours(), theirs()]) {
             best.iter_mut().zip(round).for_each(|(best, value)| *best = best.min(value));

@@ -120,7 +120,7 @@ fn an_old_backup_reports_its_lost_changes() {
 }
 
 #[test]
-fn the_four_oldest_lost_states_wait_in_their_order() {
+fn lost_states_outlive_restarts_until_they_are_taken() {
     const LOSSES: u64 = 5;
     crate::scenario(0..1).run(async |sim| {
         // The last node has imported an item from each other one, whose own disk lacks it and is pruned.
@@ -132,7 +132,8 @@ fn the_four_oldest_lost_states_wait_in_their_order() {
                     let _ =
                         state.apply(&mut quorate::crdt::Replica::new(NodeId(node), Epoch(0)), add(item))?;
                 }
-                setup_of(boot).create("/data", &state)?;
+                // After a restart, the store exists already.
+                let _ = setup_of(boot).create("/data", &state);
             } else {
                 (0..4).for_each(|_| run_alone(boot, "/data", 0));
             }
@@ -145,14 +146,23 @@ fn the_four_oldest_lost_states_wait_in_their_order() {
             sim.sleep(SETTLING).await;
         }
         let reader = nodes.get(last);
+        let restart = async || {
+            sim.inject(Fault::Kill(reader.host()));
+            sim.heal(Fault::Kill(reader.host()));
+            reader.started().await;
+        };
+        restart().await;
         let script = reader.call(async |replica| {
             let lost = std::iter::from_fn(|| replica.take_lost());
             let first_items: Vec<Item> = lost.map(|state| *state.range(1..).next().unwrap().0).collect();
-            assert_eq!(first_items, [1, 2, 3, 4]);
+            assert_eq!(first_items, [1, 2, 3, 4, 5]);
             assert_eq!(counts(replica), [(0, 20)].into());
             assert_eq!(replica.watch().recv_timeout(Duration::ZERO).unwrap(), None);
         });
         script.await.unwrap();
+        sim.sleep(SETTLING).await;
+        restart().await;
+        reader.call(async |replica| assert!(replica.take_lost().is_none())).await.unwrap();
     });
 }
 
