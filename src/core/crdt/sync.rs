@@ -46,7 +46,7 @@
 //! of garbage collection still needs a digest from every member, at that rate. An absent member is asked until it is retired.
 //! Choose a [`Config::sync_interval`] in which a change reaches all disks: each further interval costs such a round of questions.
 //!
-//! If a rotation would take more than three intervals, a replica also asks the member that it last heard from, in each interval. So a change
+//! If a rotation would take more than eight intervals, a replica also asks the member that it last heard from, in each interval. So a change
 //! takes one interval to a server at which the replicas meet, and one from there. If nobody replies in the first interval after its start, a
 //! replica asks every member once. After that, it finds a server quickly only if that has the lowest id.
 //!

@@ -152,7 +152,11 @@ fn write_as_older(
     let written = old::Stage::Open(7);
     let read = new::Stage::Open(7);
     match dice.roll(0..=5) {
-        0 => assert!(apply(vec![MapOp::Remove(key)]).is_none(), "a removal takes the unknown entries too"),
+        0 => {
+            let has_count = before.visits.len() + before.board.views.len() > 0;
+            let remains = apply(vec![MapOp::Remove(key)]).is_some();
+            assert_eq!(remains, has_count, "a removal takes the unknown entries too, but no count");
+        }
         1 => {
             let task = apply(vec![update(old::TaskOp::Stage(written))]).unwrap();
             assert_eq!(task.stage.value(), Some(&read), "a write replaces an unknown value");

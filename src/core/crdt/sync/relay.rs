@@ -33,7 +33,7 @@ use crate::id::NodeId;
 use crate::machine::Context;
 
 /// A replica has a contact only if a rotation through the members takes more than this many intervals.
-const MAX_ROTATION_INTERVALS: usize = 3;
+const MAX_ROTATION_INTERVALS: usize = 8;
 
 /// The in-memory state for relaying along the tree. It stays empty in a group that is small enough to send to
 /// all.
