@@ -358,6 +358,10 @@ impl<T: Clone + PartialEq> DotStore for List<T> {
                 Ok(self.keep_at(neighbour, index + 1, delta, change))
             }
             ListOp::InsertAfter(neighbour, value) => {
+                // Fast path for typing: the neighbour is visible, so there is no tombstone to keep in place.
+                if let Some(index) = self.index_of(neighbour) {
+                    return Ok(self.insert(index + 1, value, change));
+                }
                 let index = self.after(neighbour)?;
                 let delta = self.insert(index, value, change);
                 Ok(self.keep_at(neighbour, index, delta, change))
@@ -411,11 +415,12 @@ impl<T: Clone + PartialEq> DotStore for List<T> {
             && self.items.is_empty()
             && self.places.is_empty()
         {
-            self.items.clone_from(&other.items);
-            if join.form != Form::Values {
-                self.places.clone_from(&other.places);
+            if join.form == Form::Values {
+                self.items = other.items.renumbered();
+                return;
             }
-            return;
+            self.items.clone_from(&other.items);
+            return self.places.clone_from(&other.places);
         }
         let items = self.items.join(&other.items, join);
         let places = self.places.join(&other.places, join);

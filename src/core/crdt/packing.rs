@@ -20,7 +20,7 @@ pub(super) enum Form {
     #[default]
     Plain,
     Packed,
-    /// Packed, but lists have no places. Such a copy serves only to check that the values read back.
+    /// Packed, but lists have no places, and their dots are made up. Such a copy serves only to check that the values read back.
     #[cfg_attr(not(feature = "serde"), allow(dead_code, reason = "only for `save`"))]
     Values,
 }

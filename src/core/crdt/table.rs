@@ -228,6 +228,20 @@ impl<V> Table<V> {
         }
     }
 
+    /// The same values under made-up dots that form runs, and so take almost no time to serialise.
+    pub(super) fn renumbered(&self) -> Self
+    where
+        V: Clone,
+    {
+        let mut table = Self::default();
+        let mut next = Dot { seq: 2, ..Dot::default() };
+        self.blocks.for_each(|_, block| {
+            table.append(next, block.offsets.len(), block.values.iter().cloned());
+            next.seq += 2 * u64::from(block.offsets.len());
+        });
+        table
+    }
+
     /// Creates an entry, and returns the table of its delta.
     pub(super) fn insert(&mut self, dot: Dot, value: V) -> Self
     where

@@ -7,7 +7,6 @@ use alloc::vec::Vec;
 use super::place::STRIDE;
 use super::tree::Tree;
 use super::{List, Places, Replacement};
-use crate::clock::Dot;
 use crate::crdt::{Change, Refusal};
 
 impl<T: Clone + PartialEq> List<T> {
@@ -29,7 +28,7 @@ impl<T: Clone + PartialEq> List<T> {
             None => self.at_end(|list, end| list.insert_all(end, values, &mut delta, change)),
         }
         if !removed.is_empty() {
-            self.hide(&removed);
+            self.tree.0.iter_mut().for_each(|tree| tree.hide(&removed));
             removed.sort();
             let items = self.items.remove(&removed, change);
             if !items.is_empty() {
@@ -37,17 +36,6 @@ impl<T: Clone + PartialEq> List<T> {
             }
         }
         Ok(delta)
-    }
-
-    /// Hides `items` in the index. Usually they are still adjacent, and can be hidden a run at a time.
-    fn hide(&mut self, items: &[Dot]) {
-        let Some(tree) = &mut self.tree.0 else { return };
-        let start = items.first().and_then(|first| tree.index_of(*first));
-        let indices = start.map(|start| start..start + items.len());
-        match indices.filter(|indices| tree.items(indices.clone()).eq(items.iter().copied())) {
-            Some(indices) => tree.hide(indices),
-            None => items.iter().for_each(|item| tree.show(*item, false)),
-        }
     }
 
     fn insert_all(&mut self, mut index: usize, values: Vec<T>, delta: &mut Self, change: &mut Change<'_>) {

@@ -223,17 +223,18 @@ impl Tree {
         }
     }
 
-    /// Hides the items at these indices.
-    pub(super) fn hide(&mut self, indices: Range<usize>) {
-        let mut left = indices.len();
-        while left > 0
-            && let Some(Spot { mark, offset: first }) = self.order.select(indices.start)
-        {
-            let mut shown = self.order.offsets(mark);
-            let from_first = shown.without(Bits::consecutive(0, first));
-            for offset in from_first.into_iter().take(left) {
+    /// Hides `items`. Those that follow each other within a run are hidden together.
+    pub(super) fn hide(&mut self, mut items: &[Dot]) {
+        while let [first, rest @ ..] = items {
+            items = rest;
+            let Some(Spot { mark, offset: start }) = self.place_of(*first) else { continue };
+            let mut shown = self.order.offsets(mark).with(start, false);
+            for offset in shown.without(Bits::consecutive(0, start)) {
+                match items {
+                    [next, rest @ ..] if *next == self.item(Spot { mark, offset }) => items = rest,
+                    _ => break,
+                }
                 shown = shown.with(offset, false);
-                left -= 1;
             }
             self.order.show(mark, shown);
         }
