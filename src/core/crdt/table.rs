@@ -7,7 +7,7 @@
 
 use alloc::vec::Vec;
 use core::iter::from_fn;
-use core::mem::take;
+use core::mem::{replace, take};
 
 use smallvec::SmallVec;
 
@@ -257,11 +257,17 @@ impl<V> Table<V> {
     pub(super) fn remove(&mut self, dots: &[Dot], change: &mut Change<'_>) -> Self {
         let mut delta = Self::default();
         let mut removed = CausalContext::default();
-        for dot in dots {
-            let Some(value) = self.take(*dot) else { continue };
-            removed.insert(*dot);
+        let mut note = |dot, value| {
+            removed.insert(dot);
             if change.returns_superseded {
-                delta.add(*dot, value);
+                delta.add(dot, value);
+            }
+        };
+        for neighbours in dots.chunk_by(|a, b| locate(*a).0 == locate(*b).0) {
+            if let [dot] = *neighbours {
+                self.take(dot).into_iter().for_each(|value| note(dot, value));
+            } else {
+                self.take_all(neighbours, &mut note);
             }
         }
         change.supersede_all(removed);
@@ -273,6 +279,26 @@ impl<V> Table<V> {
         let old = take(self);
         old.keys().for_each(|dot| change.supersede(dot));
         if change.returns_superseded { old } else { Self::default() }
+    }
+
+    /// Removes the entries with these `dots`, which all belong to one block, and passes each to `taken`.
+    fn take_all(&mut self, dots: &[Dot], mut taken: impl FnMut(Dot, V)) {
+        let Some((start, _)) = dots.first().copied().map(locate) else { return };
+        let Ok(found) = self.blocks.find(&start) else { return };
+        let Some(block) = self.blocks.at_mut(found) else { return };
+        let gone = dots.iter().fold(Bits::NONE, |gone, dot| gone.with(locate(*dot).1, true));
+        let kept = block.offsets.without(gone);
+        let values = replace(&mut block.values, SmallVec::with_capacity(kept.len() as usize));
+        for (offset, value) in replace(&mut block.offsets, kept).into_iter().zip(values) {
+            if kept.contains(offset) {
+                block.values.push(value);
+            } else {
+                taken(Dot { seq: start.seq + u64::from(offset), ..start }, value);
+            }
+        }
+        if block.values.is_empty() {
+            self.blocks.remove(found);
+        }
     }
 
     fn take(&mut self, dot: Dot) -> Option<V> {
