@@ -54,6 +54,7 @@ struct Node {
     hash: Hash,
     /// The innermost field of a `Document` that leads here, for errors. Empty in a shape that was decoded.
     #[cfg_attr(feature = "serde", serde(skip))]
+    #[cfg_attr(not(feature = "serde"), allow(dead_code, reason = "only decoding compares shapes"))]
     field: Name,
 }
 
