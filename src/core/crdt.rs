@@ -15,7 +15,7 @@
 //! | a set that only grows, or removes for good | [`GSet`], [`TwoPhaseSet`] | both count |
 //! | a sequence | [`List`] | both count; a removal wins over a move |
 //! | a struct of any of these | `Document` (feature `derive`) | each field decides |
-//! | a map of records | [`RecordMap`] | a removal wins over an update |
+//! | a map of records, or of counters that you remove | [`RecordMap`] | a removal wins over an update |
 //! | a map of any of these, maps included | [`OrMap`] | an update survives a removal |
 //! | | [`LwwMap`] | the later of update and removal wins |
 //!
@@ -75,10 +75,11 @@
 
 // | file | content |
 // |---|---|
-// | `kernel.rs` | states, deltas, and how they join |
+// | `kernel.rs`, `refusal.rs` | states, deltas, and how they join |
 // | `store.rs`, `table.rs`, `sorted.rs`, `bits.rs` | the stores that all types consist of |
 // | `replica.rs`, `dot_set.rs` | the source of events, and what they supersede |
 // | `journal.rs`, `packing.rs` | short patches, and lists as runs |
+// | `lineage.rs`, `shape.rs` | the checks that two states have the same prunings, and the same types |
 // | `collect.rs` | garbage collection in one state |
 // | `sync.rs`, `sync/` | [anti-entropy](sync): replicas exchange their changes |
 // | `register.rs`, `flag.rs`, `counter.rs`, `set.rs`, `map.rs`, `record_map.rs`, `list.rs`, `document.rs` | the types |
@@ -95,12 +96,14 @@ mod dot_set;
 mod flag;
 mod journal;
 mod kernel;
+mod lineage;
 mod list;
 mod map;
 mod packing;
 #[cfg(feature = "serde")]
 mod plain;
 mod record_map;
+mod refusal;
 mod register;
 mod replica;
 mod report;
@@ -109,6 +112,7 @@ mod save;
 #[cfg(feature = "serde")]
 mod serial;
 mod set;
+mod shape;
 mod sorted;
 mod store;
 pub mod sync;
@@ -116,13 +120,13 @@ mod table;
 #[cfg(not(feature = "derive"))]
 mod unread;
 
-/// What the code of `#[derive(Fields)]` names. Not part of the API.
+/// What the code of `#[derive(Fields)]` names, and what a wrapper in our tests needs to be a field. Not part of the API.
 #[cfg(feature = "derive")]
 #[doc(hidden)]
 pub mod derived {
-    pub use serde::ser::SerializeMap;
+    pub use serde::ser::{SerializeMap, SerializeStruct};
 
-    pub use super::document::{Accessor, Column};
+    pub use super::document::{Accessor, Coded, Column, Reader, Writer};
 }
 
 pub use collect::Collector;
@@ -133,14 +137,16 @@ use document::Unread;
 pub use document::{Document, Fields};
 pub use flag::{DisableWinsFlag, EnableWinsFlag};
 use kernel::Scope;
-pub use kernel::{Crdt, Delta, DotStore, Join, Patch, Refusal};
-pub use list::{ItemId, List, ListFollower, ListOp, Splice};
+pub use kernel::{Crdt, Delta, DotStore, Join, Patch};
+pub use lineage::JoinError;
+pub use list::{ItemId, List, ListFollower, ListOp, Replacement, Splice};
 pub use map::{LwwMap, MapOp, OrMap};
 #[cfg(feature = "serde")]
 pub use plain::Plain;
 #[cfg(feature = "derive")]
 pub use quorate_derive::Fields;
 pub use record_map::{RecordMap, RecordMapOp};
+pub use refusal::Refusal;
 pub use register::{LwwRegister, MaxRegister, MinRegister, MvRegister};
 pub use replica::{Change, Replica};
 pub use report::Keys;

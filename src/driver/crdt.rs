@@ -43,7 +43,9 @@ use serde::de::DeserializeOwned;
 
 use crate::crdt::sync::{AntiEntropy, Changes, Request};
 use crate::crdt::{Crdt, DotStore, Keys, Refusal};
+use crate::driver::adapter::reply::Promise;
 use crate::driver::adapter::running::{RunningNode, forward_lifecycle, forward_probes};
+use crate::driver::event_loop::drain::Ticket;
 use crate::driver::event_loop::error::{NodeError, RequestError};
 use crate::driver::event_loop::health::NodeHealth;
 use crate::driver::event_loop::node::Handle;
@@ -105,9 +107,8 @@ impl<S: Syncable> SyncedCrdt<S> {
 
     /// Calls `read` with the state. The node waits meanwhile, so `read` must be short, and must neither wait for a reply nor read again.
     ///
-    /// **Replace a copy outside the members whole**: `copy = node.read(Crdt::clone)`. For another process, [`save`](Crdt::save) that
-    /// clone, and read it with [`from_saved`](Crdt::from_saved). A copy that [merges](Crdt::merge) or joins [patches](Crdt::patch) misses
-    /// the prunings of the members, and then shows wrong counts and removed entries.
+    /// A copy outside the members can follow by [patches](Crdt::patch) or [merges](Crdt::merge). After a pruning these fail with
+    /// [`JoinError::Pruned`](crate::crdt::JoinError::Pruned). Then replace the copy whole: `copy = node.read(Crdt::clone)`.
     pub fn read<R>(&self, read: impl FnOnce(&Crdt<S>) -> R) -> R {
         self.0.hub.read(read)
     }
@@ -139,10 +140,14 @@ impl<S: Syncable> SyncedCrdt<S> {
     }
 
     /// Removes and returns a state from before changes [may have been lost](Update::Lost), the oldest first. Compare it with the present
-    /// state, and make only the missing changes again: there may be none. Up to four such states wait, and only in memory.
+    /// state, and make only the missing changes again: there may be none. Until it is taken, such a state stays in the store,
+    /// across restarts. If the node crashes just after this call, it may offer the state once more.
     #[must_use]
     pub fn take_lost(&self) -> Option<Crdt<S>> {
-        lock(&self.0.hub.lost).pop_front()
+        let (number, state) = lock(&self.0.hub.lost).pop_front()?;
+        // If this request fails, the state is offered again after the next start.
+        drop(self.submit_with(Reply::awaited, |id| Request::Dismiss { id, number }));
+        Some(state)
     }
 
     /// The members, as far as this node knows.
@@ -219,9 +224,20 @@ impl<S: Syncable> SyncedCrdt<S> {
     }
 
     fn submit(&self, request: impl FnOnce(RequestId) -> Request<S::Op>) -> Reply {
+        self.submit_with(
+            |ticket| Reply::reported(ticket, |error| !matches!(error, Error::Refused(_))),
+            request,
+        )
+    }
+
+    fn submit_with(
+        &self,
+        reply: impl FnOnce(Ticket) -> (Promise<(), Error>, Reply),
+        request: impl FnOnce(RequestId) -> Request<S::Op>,
+    ) -> Reply {
         let callers = &self.0.hub.callers;
         let Some(ticket) = self.0.handle.drain().accept() else { return Reply::failed(Error::Stopped) };
-        callers.register(ticket, |id| {
+        callers.register(reply(ticket), |id| {
             self.0.handle.request(request(id)).map_err(|error| match error {
                 RequestError::Full(_) => Error::Busy,
                 RequestError::Stopped(_) => Error::Stopped,

@@ -10,15 +10,16 @@
 //! `DotStore::join` is the only call that visits every part of an application's type. So it also serves to
 //! search, copy and convert stores (see the fields of `Join`).
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
-use core::fmt;
 use core::ops::Deref;
 
 use super::dot_set::DotSet;
 use super::journal::Journal;
 use super::packing::Form;
+use super::shape::{Check, Shape};
 use super::store::Derived;
-use super::{Change, Collector, Replica};
+use super::{Change, Collector, Refusal, Replica};
 use crate::clock::{CausalContext, Dot};
 
 /// A conflict-free replicated data type: the entries that are visible in a set of events.
@@ -78,66 +79,6 @@ pub trait DotStore: Clone + Default + PartialEq {
     }
 }
 
-/// Why an operation was refused. Nothing has changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
-#[non_exhaustive]
-pub enum Refusal {
-    /// The state already has an event with the replica's next dot. A second process uses the same epoch, or the replica was
-    /// created for another state. Create a new [`Replica`] with a new random epoch.
-    EpochInUse,
-    /// The counter has reached the end of its range.
-    Overflow,
-    /// The replica has no right to decrement the counter by so much. Another replica must transfer rights to it.
-    InsufficientRights,
-    /// A grow-only set removes nothing, and a two-phase set never adds again what was removed.
-    Final,
-    /// [`max_unwritten`](super::sync::Config::max_unwritten) changes wait for the disk.
-    Full,
-    /// The node to retire was never a replica.
-    UnknownReplica,
-    /// There are [`max_replicas`](super::sync::Config::max_replicas) replicas already.
-    TooManyReplicas,
-    /// A key or a value does not [read back as written](crate::machine::Context::can_encode).
-    Unreadable,
-    /// An index is beyond the end of the list.
-    OutOfRange,
-    /// The list has no position for the neighbour that an operation names: it is collected, or was never in this list.
-    UnknownNeighbour,
-    /// The [`RecordMap`](super::RecordMap) lacks the key of an update: it is removed, or was never inserted.
-    UnknownKey,
-}
-crate::id::no_nodes_inside!(Refusal);
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::EpochInUse => {
-                "the replica's epoch is in use: create the replica again, with a new random epoch"
-            }
-            Self::Overflow => "the counter has reached the end of its range",
-            Self::InsufficientRights => {
-                "the replica has too few rights: another one must transfer rights to it"
-            }
-            Self::Final => "the element was added or removed for good",
-            Self::Full => "too many changes wait for the disk: try again later",
-            Self::UnknownReplica => "the node was never a replica: check its id",
-            Self::TooManyReplicas => "max_replicas is reached: raise it on all nodes",
-            Self::Unreadable => {
-                "the value does not read back as written: check its serde attributes, or use SelfDescribing"
-            }
-            Self::OutOfRange => "the index is beyond the end of the list: read its length again",
-            Self::UnknownNeighbour => {
-                "the neighbour has no position in the list: read the list again, and name another item"
-            }
-            Self::UnknownKey => "the map has no record with this key: drop the update, or insert the record",
-        })
-    }
-}
-
-impl core::error::Error for Refusal {}
-
 /// The events that a state or a delta contains.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
@@ -151,6 +92,10 @@ pub(super) struct History {
     /// How the history and its store are serialised.
     #[cfg_attr(feature = "check", permute(skip))]
     pub(super) form: Derived<Form>,
+    /// If set, binary formats have the shape of the store too. Only anti-entropy sets it, on its messages and
+    /// records.
+    #[cfg_attr(feature = "check", permute(skip))]
+    pub(super) check: Derived<Option<Box<Check>>>,
 }
 
 impl History {
@@ -160,7 +105,7 @@ impl History {
 
     #[inline]
     pub(super) const fn new(seen: CausalContext, overtaken: DotSet) -> Self {
-        Self { seen, overtaken, form: Derived(Form::Plain) }
+        Self { seen, overtaken, form: Derived(Form::Plain), check: Derived(None) }
     }
 
     pub(super) fn count_runs(&self) -> usize {
@@ -169,7 +114,7 @@ impl History {
 
     /// Whether `store` contains a `part` of this kind. This history must cover all entries of `store`: a join
     /// into an empty store then copies nothing except the parts that it searches for.
-    fn finds<S: DotStore>(&self, part: Part, store: &S) -> bool {
+    pub(super) fn finds<S: DotStore>(&self, part: Part, store: &S) -> bool {
         let mut found = S::default();
         found.join(store, &Join { search: Some(part), ..Join::new(Some(self), self, Scope::Delta) });
         !found.is_empty()
@@ -226,7 +171,11 @@ pub(super) enum Part {
     /// A value or a key that only another release can read.
     #[cfg(feature = "derive")]
     Unread,
+    /// Such a value or key, or a field of a record that only another release knows.
+    Foreign,
     Counter,
+    /// A counter outside a `RecordMap`, whose count a concurrent increment would bring back after a removal.
+    ReturningCounter,
     /// A position in a list (see `list.rs`).
     Place,
     /// A list position that has arrived before its parent position or its item.
@@ -261,6 +210,15 @@ impl<'a> Join<'a> {
         Self { mine, theirs, scope, search: None, form: Form::Plain, trial: None }
     }
 
+    /// Whether a map is looking for a counter, to refuse its removal. Our tests hide counters from that search,
+    /// because a peer of 0.1.4 still removes them.
+    #[cfg(any(feature = "check", feature = "testing"))]
+    #[doc(hidden)]
+    #[must_use]
+    pub fn checks_removal(&self) -> bool {
+        self.search == Some(Part::ReturningCounter)
+    }
+
     /// Whether our side has seen or superseded the entry `dot`. If so, a received copy of it must not be
     /// inserted: we either have it or have removed it.
     #[inline]
@@ -278,21 +236,25 @@ impl<'a> Join<'a> {
 
 /// A replicated value of type `S`, such as `Crdt<AddWinsSet<u64>>`. Dereferences to `S`, to read it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub struct Crdt<S> {
     pub(super) store: S,
     pub(super) history: History,
-    #[cfg_attr(feature = "serde", serde(skip))]
     #[cfg_attr(feature = "check", permute(skip))]
     pub(super) journal: Derived<Journal>,
+    /// A hash of the prunings that the state has gone through (see `lineage.rs`).
+    #[cfg_attr(feature = "check", permute(skip))]
+    pub(super) lineage: Derived<u64>,
+    /// The shape that other programs have recorded for the fields and values that we cannot read. We pass it
+    /// on with them (see `shape.rs`).
+    #[cfg_attr(feature = "check", permute(skip))]
+    pub(super) foreign: Derived<Shape>,
 }
 
 /// Some events, and all that they change: what one replica sends to others.
 ///
 /// It may arrive late, twice, and in any order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 #[must_use = "other replicas need the delta"]
 pub struct Delta<S> {
@@ -303,7 +265,10 @@ pub struct Delta<S> {
 /// What a replica with certain events lacks of a state: computed from the whole state, but without what both have.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "serde", serde(bound(deserialize = "S: DotStore + serde::Deserialize<'de>")))]
+#[cfg_attr(
+    feature = "serde",
+    serde(bound(deserialize = "S: DotStore + serde::Serialize + serde::Deserialize<'de>"))
+)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub struct Patch<S> {
     /// The events that the receiver must have.
@@ -322,7 +287,7 @@ impl<S> Deref for Crdt<S> {
 
 impl<S: DotStore> Crdt<S> {
     pub(super) fn of(store: S, history: History) -> Self {
-        Self { store, history, journal: Derived::default() }
+        Self { store, history, journal: Derived::default(), lineage: Derived(0), foreign: Derived::default() }
     }
 
     /// Applies an operation, and returns the delta for the other replicas. An operation without effect returns an
@@ -421,10 +386,14 @@ impl<S: DotStore> Crdt<S> {
         // the same dot would make replicas diverge without noticing.
         let end = if let Some(end) = self.history.seen.end_before(next) {
             Some(end)
-        } else if self.history.seen.last(next.actor) < next.seq {
-            None
-        } else {
+        } else if self.history.seen.last(next.actor) >= next.seq {
             return Err(Refusal::EpochInUse);
+        } else if next.seq > 1 {
+            // The replica gave its previous event to another state. That would be a gap in our causal context
+            // for ever, and each further change of the other state would add one.
+            return Err(Refusal::OtherState);
+        } else {
+            None
         };
         let mut change = Change::new(replica);
         let mut store = mutate(&mut self.store, &mut change)?;
@@ -454,12 +423,7 @@ impl<S: DotStore> Crdt<S> {
         self.join_store(&delta.store, &delta.history, Scope::Delta)
     }
 
-    /// Joins the complete state of another replica. Returns false if it contained nothing new.
-    pub fn merge(&mut self, other: &Self) -> bool {
-        self.join_store(&other.store, &other.history, Scope::States)
-    }
-
-    fn join_store(&mut self, store: &S, theirs: &History, scope: Scope) -> bool {
+    pub(super) fn join_store(&mut self, store: &S, theirs: &History, scope: Scope) -> bool {
         if S::HAS_LISTS {
             self.journal.0.note(theirs.seen.difference(&self.history.seen), theirs);
         }
@@ -504,13 +468,14 @@ impl<S: DotStore> Crdt<S> {
     /// A patch also names each start of a replica that has edited, in about 12 bytes. After 80 such starts, the patch for one
     /// edit has 1 kB. So the driver sends deltas instead, unless a replica is far behind.
     ///
-    /// **A copy of a state that [anti-entropy](super::sync) or the driver maintains cannot follow it by patches**, or by merges. They
-    /// omit its prunings, after which the copy would show wrong counts and removed entries, without any error. Replace such a copy
-    /// whole: `copy = state.clone()`, or `copy = Crdt::from_saved(&bytes)?` with the bytes of `state.save()`.
+    /// A copy of a state that [anti-entropy](super::sync) or the driver maintains can follow it by patches until its next pruning.
+    /// [`join_patch`](Self::join_patch) then tells you to replace the copy.
     #[must_use]
     pub fn patch(&self, base: &CausalContext) -> Patch<S> {
         let touched = self.journal.0.touched_since(base, self.seen()).filter(|_| S::HAS_LISTS);
-        self.patch_within(base, touched.as_ref().unwrap_or(self.seen()))
+        let mut patch = self.patch_within(base, touched.as_ref().unwrap_or(self.seen()));
+        patch.rest.lineage.0 = self.lineage.0;
+        patch
     }
 
     /// Builds a patch for a replica that has `base`. It can remove only entries whose dots are in `touched`,
@@ -527,29 +492,10 @@ impl<S: DotStore> Crdt<S> {
         Patch { base: base.clone(), rest: Self::of(store, history) }
     }
 
-    /// Joins a patch. Returns false if it contained nothing new, or if this replica lacks events that the patch builds on.
-    /// [`Patch::follows`] distinguishes the two cases.
-    pub fn join_patch(&mut self, patch: &Patch<S>) -> bool {
-        patch.follows(self) && self.merge(&patch.rest)
-    }
-
     /// The events that this replica has. Two replicas with equal events have equal states.
     #[must_use]
     pub const fn seen(&self) -> &CausalContext {
         &self.history.seen
-    }
-}
-
-impl<S: DotStore> Patch<S> {
-    /// Whether `state` has all events that this patch builds on: the `base` that was passed to
-    /// [`Crdt::patch`].
-    ///
-    /// If not, [`join_patch`](Crdt::join_patch) ignores the patch. That happens if the patch was made for
-    /// another replica, or if `state` was restored from a backup after it had reported its events. Send
-    /// [`state.seen()`](Crdt::seen) again, and ask for a new patch.
-    #[must_use]
-    pub fn follows(&self, state: &Crdt<S>) -> bool {
-        state.seen().is_superset(&self.base)
     }
 }
 
@@ -579,9 +525,13 @@ impl<S: DotStore> Delta<S> {
     /// can see a value that another actor has overwritten or removed, or an item in the wrong place.
     #[must_use]
     pub fn follows(&self, state: &Crdt<S>) -> bool {
-        let mut both = History::of(state.seen().clone());
-        both.seen.union(self.events());
-        state.history.seen.is_superset(&self.history.overtaken.as_context())
-            && !both.finds(Part::EarlyPlace, &self.store)
+        if !state.history.seen.is_superset(&self.history.overtaken.as_context()) {
+            return false;
+        }
+        // Search the delta for a list position whose parent or item is in neither history.
+        let mut early = S::default();
+        let join = Join::new(Some(&self.history), &state.history, Scope::Delta);
+        early.join(&self.store, &Join { search: Some(Part::EarlyPlace), ..join });
+        early.is_empty()
     }
 }

@@ -10,6 +10,7 @@
 
 mod follower;
 mod garbage;
+mod op;
 mod order;
 mod place;
 mod splice;
@@ -29,6 +30,7 @@ use super::{Change, Collector, DotStore, Join, Keys, Refusal, Scope, Unread};
 use crate::clock::Dot;
 pub use follower::{ListFollower, Splice};
 use garbage::Garbage;
+pub use op::{ListOp, Replacement};
 #[cfg(feature = "serde")]
 pub(super) use place::STRIDE;
 pub(super) use place::{Place, Places};
@@ -38,76 +40,7 @@ use tree::Tree;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
-pub struct ItemId(Dot);
-
-/// An operation on a [`List`]. An index beyond the list is [refused](Refusal::OutOfRange).
-///
-/// An index counts in the list as it is when the operation is applied. If changes of other replicas can arrive after you have read
-/// the list, name the item and its neighbour by their [ids](List::id).
-///
-/// A neighbour that has moved counts at its new position. A removed one stands for the gap that it has left between the remaining
-/// items. Once that position is [collected](List#tombstones), the operation is [refused](Refusal::UnknownNeighbour). If the
-/// neighbour had moved, and an earlier position of it remains, it stands for that one instead.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
-pub enum ListOp<T> {
-    /// Inserts a value at the end.
-    Push(T),
-    /// Inserts a value, which then has this index.
-    Insert(usize, T),
-    /// Removes the item at an index.
-    Remove(usize),
-    /// Moves the item at an index.
-    Move {
-        /// Its index before the move.
-        from: usize,
-        /// Its index after the move.
-        to: usize,
-    },
-    /// Removes an item. Has no effect if the list does not contain it.
-    RemoveItem(ItemId),
-    /// Moves an item. Has no effect if the list does not contain it.
-    MoveItem {
-        /// The item.
-        item: ItemId,
-        /// Its index after the move.
-        to: usize,
-    },
-    /// Inserts a value directly before a neighbour.
-    InsertBefore(ItemId, T),
-    /// Inserts a value directly after a neighbour.
-    InsertAfter(ItemId, T),
-    /// Moves an item directly before a neighbour. Has no effect if the list does not contain the item.
-    MoveBefore {
-        /// The item.
-        item: ItemId,
-        /// The item that then follows it.
-        neighbour: ItemId,
-    },
-    /// Moves an item directly after a neighbour. Has no effect if the list does not contain the item.
-    MoveAfter {
-        /// The item.
-        item: ItemId,
-        /// The item that then precedes it.
-        neighbour: ItemId,
-    },
-    /// Replaces adjacent items, as an editor does when it pastes over a selection. If they reach beyond the list, nothing changes.
-    ///
-    /// The list changes exactly as by a [`Remove`](Self::Remove) for each item and then an [`Insert`](Self::Insert) for each value, in
-    /// [one change](super::Crdt::apply_all). So replicas of every release join its delta.
-    ///
-    /// If changes of other replicas can arrive after you have read the list, as they do under the driver,
-    /// `index` may by then point at other items. Use [`List::splice_ops`] there.
-    Splice {
-        /// The index of the first removed item, and then of the first value.
-        index: usize,
-        /// How many items to remove.
-        remove: usize,
-        /// The values to insert.
-        values: Vec<T>,
-    },
-}
+pub struct ItemId(pub(super) Dot);
 
 /// An ordered list of values (Fugue). An edit, its join and a look-up take logarithmic time.
 ///
@@ -130,9 +63,9 @@ pub enum ListOp<T> {
 ///     let _ = here.apply(&mut ann, ListOp::Push(mine))?;
 ///     let _ = there.apply(&mut bob, ListOp::Push(theirs))?;
 /// }
-/// here.merge(&there);
+/// here.merge(&there)?;
 /// assert_eq!(here.iter().collect::<String>(), "teaJAM");
-/// # Ok::<(), quorate::crdt::Refusal>(())
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
 /// Values do not change. For items that do, list their keys in an [`OrMap`](super::OrMap), and
@@ -148,11 +81,6 @@ pub enum ListOp<T> {
 ///
 /// Another replica may be inserting beside the position that directly follows an item. So a collection only *seals* such positions,
 /// and a later one removes them. At rest, collect until the delta is empty: at most three collections change the list.
-///
-/// A release without [`ListOp::InsertAfter`] removes them at once, and a concurrent insertion would then be at the end of the list. While
-/// such a release may collect, a replica must [place items beside visible ones only](super::Replica::expect_older_collectors). A replacement
-/// can then follow what was inserted behind the replaced item. [Anti-entropy](super::sync#garbage-collection) decides this by itself.
-/// If replicas of both kinds write to an emptied list while it is collected, their concurrent runs may swap once, at all replicas.
 ///
 /// An item depends on the neighbour beside which it was placed, and on all that this one depends on. So in a queue, the last item
 /// depends on every earlier position. A compaction shortens such chains, and a collection mostly does not.
@@ -187,7 +115,7 @@ pub enum ListOp<T> {
 ///     let mut queue = Crdt::<List<u32>>::default();
 ///     let _ = queue.apply(&mut me, ListOp::Push(0))?;
 ///     for job in 1..10_000 {
-///         let _ = queue.apply_all(&mut me, [ListOp::Push(job), ListOp::Remove(0)])?;
+///         let _ = queue.apply_all(&mut me, [ListOp::Push(job), queue.remove_op(0)?])?;
 ///     }
 ///     let stable = queue.clone(); // a sole replica waits for nobody
 ///     let _ = queue.compact(&mut me, &stable)?;
@@ -298,7 +226,8 @@ impl<T> List<T> {
 
     /// Finds a place of the kind `part`, for a join that searches (see `Join::search`).
     fn find(&self, part: Part, join: &Join<'_>) -> Option<(Dot, &Place)> {
-        let is_missing = |dot| !join.theirs.seen.contains(dot);
+        let is_missing =
+            |dot| [Some(join.theirs), join.mine].iter().flatten().all(|side| !side.seen.contains(dot));
         let is_early = |&(dot, place): &(Dot, &Place)| {
             is_missing(place.item(dot)) || place.parent(dot).is_some_and(|(parent, _)| is_missing(parent))
         };
@@ -313,7 +242,7 @@ impl<T> List<T> {
     /// delta. The place is for the item `moved`, or else for a new item.
     fn place(&mut self, index: usize, moved: Option<Dot>, change: &mut Change<'_>) -> Places {
         let (tree, dot) = (self.tree.0.get_or_insert_with(|| Box::new(Tree::new())), change.event());
-        let place = tree.place_at(index, dot, moved, change.has_older_collectors());
+        let place = tree.place_at(index, dot, moved);
         tree.add(dot, &place, moved.is_none_or(|item| self.items.contains(item)));
         let mut delta = Places::default();
         delta.add(dot, place.clone());
@@ -321,30 +250,24 @@ impl<T> List<T> {
         delta
     }
 
-    fn insert(&mut self, index: usize, value: T, change: &mut Change<'_>) -> Result<Self, Refusal>
+    fn insert(&mut self, index: usize, value: T, change: &mut Change<'_>) -> Self
     where
         T: Clone,
     {
-        if index > self.len() {
-            return Err(Refusal::OutOfRange);
-        }
         let places = self.place(index, None, change);
-        Ok(Self::unindexed(self.items.insert(change.event(), value), places))
+        Self::unindexed(self.items.insert(change.event(), value), places)
     }
 
-    /// Appends a value after all items, including the ones that this release cannot decode. We show those in
-    /// the index for the duration of the insertion. Otherwise the new item would land before them, and jump
-    /// the queue.
-    fn push(&mut self, value: T, change: &mut Change<'_>) -> Result<Self, Refusal>
-    where
-        T: Clone,
-    {
+    /// Calls `insert` with the index behind all items, including the ones that this release cannot decode. We
+    /// show those in the index for the duration of the insertion. Otherwise a new item would land before
+    /// them, and jump the queue.
+    fn at_end<R>(&mut self, insert: impl FnOnce(&mut Self, usize) -> R) -> R {
         let mut unknown = Vec::new();
         self.unread.dots(&mut unknown);
         self.show_all(&unknown, true);
-        let delta = self.insert(self.len(), value, change);
+        let result = insert(self, self.len());
         self.show_all(&unknown, false);
-        delta
+        result
     }
 
     fn show_all(&mut self, items: &[Dot], is_shown: bool) {
@@ -420,24 +343,27 @@ impl<T: Clone + PartialEq> DotStore for List<T> {
 
     fn apply(&mut self, op: ListOp<T>, change: &mut Change<'_>) -> Result<Self, Refusal> {
         match op {
-            ListOp::Push(value) => self.push(value, change),
-            ListOp::Insert(index, value) => self.insert(index, value, change),
-            ListOp::Remove(index) => Ok(self.remove(self.id(index).ok_or(Refusal::OutOfRange)?, change)),
-            ListOp::Splice { index, remove, values } => self.splice(index, remove, values, change),
-            ListOp::Move { from, to } => self.relocate(from, to, change),
+            ListOp::Push(value) => Ok(self.at_end(|list, end| list.insert(end, value, change))),
+            ListOp::PushFront(value) => Ok(self.insert(0, value, change)),
             ListOp::RemoveItem(item) => Ok(self.remove(item, change)),
-            ListOp::MoveItem { item, to } => match self.index_of(item) {
-                Some(from) => self.relocate(from, to, change),
-                None => Ok(Self::default()),
-            },
+            ListOp::Replace(replacement) => self.replace(replacement, change),
+            ListOp::Reserved1(never)
+            | ListOp::Reserved2(never)
+            | ListOp::Reserved3(never)
+            | ListOp::Reserved5(never)
+            | ListOp::Reserved10(never) => match never {},
             ListOp::InsertBefore(neighbour, value) => {
                 let index = self.before(neighbour)?;
-                let delta = self.insert(index, value, change)?;
+                let delta = self.insert(index, value, change);
                 Ok(self.keep_at(neighbour, index + 1, delta, change))
             }
             ListOp::InsertAfter(neighbour, value) => {
+                // Fast path for typing: the neighbour is visible, so there is no tombstone to keep in place.
+                if let Some(index) = self.index_of(neighbour) {
+                    return Ok(self.insert(index + 1, value, change));
+                }
                 let index = self.after(neighbour)?;
-                let delta = self.insert(index, value, change)?;
+                let delta = self.insert(index, value, change);
                 Ok(self.keep_at(neighbour, index, delta, change))
             }
             ListOp::MoveBefore { item, neighbour } => {
@@ -489,6 +415,10 @@ impl<T: Clone + PartialEq> DotStore for List<T> {
             && self.items.is_empty()
             && self.places.is_empty()
         {
+            if join.form == Form::Values {
+                self.items = other.items.renumbered();
+                return;
+            }
             self.items.clone_from(&other.items);
             return self.places.clone_from(&other.places);
         }

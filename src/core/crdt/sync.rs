@@ -37,20 +37,22 @@
 //! only the hash of the digest, and at most the events of each node's latest epoch. The receiver combines
 //! these events with the digests that it already has. If no combination has that hash, the receiver asks for
 //! the whole digest, which travels in chunks if necessary. A patch or a state always comes with the whole
-//! digest. So does each message to a peer that lacks this [capability](Machine::CAPABILITIES), within the
-//! driver's limit on the size of a message.
+//! digest.
 //!
 //! # Large groups
 //! With more than [`Config::fan_out`] other members, replicas relay changes along a tree, and report to each other which members have
 //! them. A change then costs three messages for each member. A replica without a report about some members asks `fan_out` of them
-//! in each interval, in rotation. So changes pass failed nodes and older releases, but later. Each start, each admission and each round
+//! in each interval, in rotation. So changes pass failed nodes, but later. Each start, each admission and each round
 //! of garbage collection still needs a digest from every member, at that rate. An absent member is asked until it is retired.
 //! Choose a [`Config::sync_interval`] in which a change reaches all disks: each further interval costs such a round of questions.
 //!
+//! If a rotation would take more than eight intervals, a replica also asks the member that it last heard from, in each interval. So a change
+//! takes one interval to a server at which the replicas meet, and one from there. If nobody replies in the first interval after its start, a
+//! replica asks every member once. After that, it finds a server quickly only if that has the lowest id.
+//!
 //! # Large states
 //! With the [codec](Context::codec) of a driver, a message above 1 MiB travels in chunks. A transfer resumes after a lost connection, and
-//! begins again after a restart. Both sides hold the whole message in memory. A peer that lacks this
-//! [capability](Machine::CAPABILITIES) receives one message, within the limit of the driver. On disk, the state is one record.
+//! begins again after a restart. Both sides hold the whole message in memory. On disk, the state is one record.
 //!
 //! With shorter messages, a chunk is half a message, and a transfer moves up to 32 KiB in a round trip. Pushes pause meanwhile. So if
 //! more than a chunk is written in two round trips, one loss makes changes travel in transfers, up to seconds late, until the load falls.
@@ -74,16 +76,14 @@
 //! | epochs in the causal context, 32 bytes each | after [`Config::prune_after_epochs`] runs of their node | those that wrote an entry which still exists; the [ends](#backups) of the latest others |
 //! | the entries of these epochs in counters | at the same time, which [many such entries](Config::ADAPTIVE_PRUNING) bring forward | one for each node |
 //!
-//! The member with the lowest id collects for all. A replica with lists asks it once whether its release
-//! [seals](super::List#tombstones) tombstones, and stores the reply. Until then, it places items as older releases do.
-//! The collecting member [compacts](Crdt::compact) queues and moved items once every member has shown that its release supports that.
+//! The member with the lowest id collects for all. It also [compacts](Crdt::compact) queues and moved items.
 //!
 //! A replica collects and prunes only once each member has sent it a digest directly. So replicas that meet only at a server never prune,
 //! and only that server can collect, if it has the lowest id.
 //! A node prunes only in a run in which every member has confirmed one of its changes. So a job that changes just before it stops never prunes.
 //!
 //! Apart from what the table lists, the size of a state depends on its data and on the number of nodes, and not on how often they have started.
-//! Because of pruning, use the states in notices only to read: never [merge](Crdt::merge) them with others.
+//! A state from before a pruning cannot be [merged](Crdt::merge) with one from after it.
 //!
 //! # Members
 //! One absent member stops garbage collection, and nothing else. An operator [retires](Request::Retire) a replica that will not
@@ -91,8 +91,8 @@
 //!
 //! If a retired replica returns after all, it exchanges changes with the members, however much they have collected. Each of its
 //! unsent changes takes effect exactly once, and removed entries do not reappear. Towards collected data, these changes count as
-//! new ones: an addition survives a removal whose tombstone is gone. The removal of a counter cancels all or nothing of a node's sum.
-//! **Admit it again if it stays.** The members push no changes to a retired replica, so it receives them only when it starts or writes.
+//! new ones: an addition survives a removal whose tombstone is gone.
+//! A replica that knows that it is retired asks for changes in each interval. It learns that at its start, or with a member's next change.
 //!
 //! Its items in a [list](super::List) return to their place, even if the position beside them is collected: the replica moves them
 //! when it receives that collection. Until these moves arrive, the members may show the items at the end of the list. The moves win over
@@ -118,12 +118,14 @@
 //!   dropped on all nodes. So after a restore, admit such replicas again: the node rejects those that it does not know.
 //!
 //! **A replica that drops such a change reports it**: [`Notice::Outdated`] has the state before. A change that was sent, and later
-//! overwritten or summed, causes no notice, because a pruning records where the forgotten epochs ended. That record has three limits:
-//! - It has the epochs of a node's latest pruning, and earlier ones up to the default of [`Config::prune_after_epochs`] in all. A replica
-//!   that drops an entry of a still older epoch reports it, although the change may have been sent.
-//! - A peer that lacks this [capability](Machine::CAPABILITIES) neither writes the record nor passes it on. Each dropped entry is then reported,
-//!   except one of another node that is just one pruning ahead.
-//! - It is written just after the pruning. A crash between the two loses it, with the same effect.
+//! overwritten or summed, causes no notice, because a pruning records where the forgotten epochs ended. Without that record, a
+//! replica reports each entry that it drops, although the change may have been sent. That happens in two cases:
+//! - The epoch is old. The record has those of a node's latest pruning, and earlier ones up to the default of
+//!   [`Config::prune_after_epochs`] in all.
+//! - A crash came between the pruning and the record, which is written just after it.
+//!
+//! The reported state stays in the store until the application [dismisses](Request::Dismiss) it. While 32 such states wait, a replica
+//! adopts no pruning that would add another, and so falls behind.
 //!
 //! Sources: Almeida et al., "Delta state replicated data types" (2018), for delta intervals. Demers et al., "Epidemic algorithms for
 //! replicated database maintenance" (1987), for anti-entropy. Baquero et al., "Pure operation-based replicated data types" (2017),
@@ -143,8 +145,9 @@
 // | `stability.rs`, `prune.rs` | garbage collection: when it is safe, and how epochs are pruned |
 // | `summing.rs` | when counters cause an early pruning |
 // | `ends.rs` | what a pruning has forgotten, for the report of lost changes |
-// | `collector.rs` | lists during a rolling upgrade |
-// | `packing.rs` | lists as runs, for the disk and for peers that read them |
+// | `lost.rs` | the states with such changes, until the application has them |
+// | `collector.rs` | what a replica of 0.1.4 asks about lists |
+// | `packing.rs` | lists as runs, and the check of the type, for the disk and for peers |
 // | `recovery.rs`, `log_size.rs` | durable records, log compaction and crash recovery |
 
 mod api;
@@ -156,6 +159,7 @@ mod ends;
 mod exchange;
 mod flight;
 mod log_size;
+mod lost;
 mod members;
 mod packing;
 mod prune;
@@ -171,6 +175,7 @@ mod window;
 use alloc::collections::{BTreeMap, BTreeSet};
 
 use super::replica::OwnReplica;
+use super::store::Derived;
 use super::{Crdt, Delta, DotStore, Refusal};
 use crate::clock::{Actor, CausalContext, Epoch};
 use crate::durable::Identity;
@@ -178,7 +183,7 @@ use crate::id::{NodeId, RequestId};
 use crate::machine::{Capabilities, Context, Input, InputOf, Machine, Origin};
 use crate::shared::Shared;
 use crate::time::Delay;
-use crate::versions::{CHUNKS, EPOCH_ENDS, HOLDERS, RUNS, SEALS, SHORT_DIGESTS};
+use crate::versions::{CHUNKS, EPOCH_ENDS, HOLDERS, RUNS, SEALS, SHAPES, SHORT_DIGESTS};
 
 pub use api::{Changes, Message, Notice, Purpose, Request, Timer};
 pub use config::{Config, Incarnation};
@@ -206,6 +211,10 @@ pub struct AntiEntropy<S> {
     data: Snapshot<S>,
     /// The last event of each epoch that was pruned from `data`. Used to report lost changes (see `ends.rs`).
     ends: EpochEnds,
+    lost: lost::LostStates<S>,
+    /// Whether recovery has found data without the check of its type. Used once, at the start.
+    #[cfg_attr(feature = "check", permute(skip))]
+    has_unchecked_records: Derived<bool>,
     /// The nodes that were admitted or retired.
     decisions: BTreeMap<NodeId, Membership>,
     /// The round of garbage collection that is in progress, if any (see `stability.rs`).
@@ -221,12 +230,6 @@ pub struct AntiEntropy<S> {
     repeats: u8,
     /// Whether the state has contained a list, or the tombstones of one, since this process started.
     has_lists: bool,
-    /// The collecting member that has shown that it seals tombstones (see `collector.rs`). Stored in
-    /// [`Cell::Collector`].
-    sealing_collector: Option<NodeId>,
-    /// The nodes that have told us with [`Message::Bridges`] that they can read compacted lists. Not
-    /// persisted.
-    bridge_readers: BTreeSet<NodeId>,
     recent: recent::Recent<S>,
     /// Our own changes that we have not pushed to our neighbours yet.
     unsent: Delta<S>,
@@ -341,7 +344,6 @@ impl<S: DotStore> AntiEntropy<S> {
             return cx.notify_immediate(Notice::Refused { id, reason: Refusal::Full });
         }
         self.own.0.set_wall_time(wall_ms);
-        self.own.0.expect_older_collectors(self.has_unproven_collector());
         let is_readable = |delta: &Delta<S>| {
             cx.can_encode(&|| {
                 let changes = Changes::Delta(delta.clone());
@@ -363,9 +365,6 @@ impl<S: DotStore> AntiEntropy<S> {
             // This warning says nothing about our durable state, so it need not wait for an fsync.
             cx.notify_immediate(Notice::Duplicate { node: from });
         }
-        if let Message::Exchange { digest, purpose, .. } | Message::State { digest, purpose, .. } = &message {
-            self.note_whole(from, digest, *purpose);
-        }
         self.dispatch(from, message, cx);
     }
 
@@ -386,10 +385,10 @@ impl<S: DotStore> AntiEntropy<S> {
             Message::AskDigest => self.on_ask_digest(from, cx),
             Message::Transfer(part) => self.on_transfer(from, part, cx),
             Message::AskCollector => self.on_ask_collector(from, cx),
-            Message::Collector { digest } => self.on_collector(from, &digest, cx),
             // The reply only says which release we run, so it need not wait for an fsync.
             Message::AskBridges => cx.send_immediate(from, Message::Bridges),
-            Message::Bridges => self.on_bridges(from, cx),
+            // These reply to questions that only releases before 0.2 ask.
+            Message::Collector { .. } | Message::Bridges => {}
             Message::Exchange { .. }
             | Message::State { .. }
             | Message::Holders { .. }
@@ -422,24 +421,10 @@ where
     type Notice = Notice<S>;
 
     const CAPABILITIES: Capabilities =
-        CHUNKS.union(HOLDERS).union(SEALS).union(RUNS).union(SHORT_DIGESTS).union(EPOCH_ENDS);
+        CHUNKS.union(HOLDERS).union(SEALS).union(RUNS).union(SHORT_DIGESTS).union(EPOCH_ENDS).union(SHAPES);
 
     fn for_peer(message: Message<S>, peer: Capabilities) -> Option<Message<S>> {
-        let reads_short = peer.contains(SHORT_DIGESTS);
-        match message {
-            Message::Short(short) if !reads_short => Self::for_peer(short.into_whole()?, peer),
-            Message::State { .. } if !peer.contains(EPOCH_ENDS) => {
-                Self::for_peer(message.split_ends().0, peer)
-            }
-            Message::AskDigest if !reads_short => None,
-            Message::Transfer(part) if part.offers_digest() && !reads_short => None,
-            Message::Transfer(part) if !peer.contains(CHUNKS) => part.into_exchange(),
-            Message::Holders { .. } if !peer.contains(HOLDERS) => None,
-            Message::AskCollector | Message::Collector { .. } if !peer.contains(SEALS) => None,
-            Message::AskBridges | Message::Bridges if !peer.contains(RUNS) => None,
-            message if peer.contains(RUNS) => Some(message.packed(peer)),
-            message => Some(message),
-        }
+        if peer.contains(SHAPES) { Some(message) } else { message.for_older(peer) }
     }
 
     /// Identifies this process by its epoch instead of a store id. A process that runs on a copy of our
@@ -463,6 +448,7 @@ where
         match input {
             Input::Start => {
                 self.estimate_log(cx);
+                self.add_missing_check(cx);
                 if let Some(delay) = self.config.max_message_delay {
                     cx.set_timer(Timer::Recheck, Delay::exactly(delay));
                 }
@@ -472,14 +458,16 @@ where
                 if !self.decisions.is_empty() {
                     cx.notify(Notice::Members { members: self.members().collect() });
                 }
+                for (number, state) in self.lost() {
+                    cx.notify(Notice::Outdated { state: state.clone(), number });
+                }
                 self.greet_retired(cx);
-                self.greet_neighbours(cx);
-                self.ask_collector(cx);
             }
             Input::Request(Request::Change { id, wall_ms, op }) => self.change(id, wall_ms, [op], cx),
             Input::Request(Request::ChangeAll { id, wall_ms, ops }) => self.change(id, wall_ms, ops, cx),
             Input::Request(Request::Retire { id, node }) => self.decide(id, node, false, cx),
             Input::Request(Request::Admit { id, node }) => self.decide(id, node, true, cx),
+            Input::Request(Request::Dismiss { id, number }) => self.dismiss(id, number, cx),
             Input::Message { from, message: Message::Written { upto } } if from == self.me => {
                 self.on_written(upto, cx);
             }

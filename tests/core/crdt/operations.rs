@@ -6,8 +6,8 @@ use proptest::prelude::*;
 use quorate::clock::{Dot, Epoch};
 use quorate::crdt::{
     AddWinsSet, BoundedCounter, BoundedOp, Change, Crdt, Delta, DisableWinsFlag, DotStore, GCounter, GSet,
-    Join, List, ListOp, MapOp, MaxRegister, MinRegister, MvRegister, OrMap, PnCounter, Refusal, Replica,
-    SetOp, TwoPhaseSet,
+    Join, MapOp, MaxRegister, MinRegister, MvRegister, OrMap, PnCounter, Refusal, Replica, SetOp,
+    TwoPhaseSet,
 };
 use quorate::id::NodeId;
 use serde::Serialize;
@@ -15,6 +15,7 @@ use serde::de::DeserializeOwned;
 
 use crate::convergence::{histories, map_ops};
 use crate::history::{History, dice};
+use crate::indexed::{IndexOp, IndexedList};
 
 /// Applies several operations in one change.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, serde::Deserialize)]
@@ -141,8 +142,11 @@ fn assert_scattered_changes_join<S: DotStore + Serialize + DeserializeOwned>(
         }
         copy.join(&group);
         if round >= 4 {
-            let is_new =
-                if draw(2) == 0 { copy.merge(other) } else { copy.join_patch(&other.patch(copy.seen())) };
+            let is_new = if draw(2) == 0 {
+                copy.merge(other).unwrap()
+            } else {
+                copy.join_patch(&other.patch(copy.seen())).unwrap()
+            };
             assert_eq!(is_new, !has.is_superset(other_has));
             has.extend(&*other_has);
         }
@@ -152,7 +156,7 @@ fn assert_scattered_changes_join<S: DotStore + Serialize + DeserializeOwned>(
         assert_eq!(shown, Vec::from_iter(remaining), "seed {seed}");
     }
     for (mut copy, _) in copies {
-        copy.join_patch(&state.patch(copy.seen()));
+        copy.join_patch(&state.patch(copy.seen())).unwrap();
         assert!(copy == state && read(&copy) == read(&state), "seed {seed}");
     }
 }
@@ -166,10 +170,10 @@ fn many_scattered_changes_join_in_any_order() {
             |element, _| SetOp::Remove(element),
             |set| set.iter().copied().collect(),
         );
-        assert_scattered_changes_join::<List<usize>>(
+        assert_scattered_changes_join::<IndexedList<usize>>(
             seed,
-            |element| ListOp::Push(element as usize),
-            |element, list| ListOp::Remove(list.iter().position(|item| *item == element as usize).unwrap()),
+            |element| IndexOp::Push(element as usize),
+            |element, list| IndexOp::Remove(list.iter().position(|item| *item == element as usize).unwrap()),
             |list| list.iter().map(|item| (*item).try_into().unwrap()).collect(),
         );
     }

@@ -78,6 +78,9 @@ mod disk;
 #[cfg(feature = "events")]
 mod events;
 mod fixture;
+#[cfg(feature = "derive")]
+#[path = "../../../models/src/crdt/indexed.rs"]
+mod indexed;
 #[cfg(feature = "coordination")]
 mod keyspace;
 #[cfg(feature = "leaderless")]

@@ -5,7 +5,6 @@ mod editors;
 mod handle;
 mod limits;
 mod queue;
-#[cfg(feature = "derive")]
 mod records;
 mod subscriptions;
 mod workload;
@@ -18,7 +17,7 @@ use quorate::testing::simulation::Boot;
 
 type Item = usize;
 /// A count for each item. A change that takes effect twice shows in its count.
-type Stock = OrMap<Item, PnCounter>;
+type Stock = OrMap<Item, crate::removable::Removable<PnCounter>>;
 type Replica = SyncedCrdt<Stock>;
 type Counts = BTreeMap<Item, i128>;
 

@@ -14,11 +14,13 @@ mod states;
 
 use quorate::crdt::{
     AddWinsSet, BoundedCounter, Crdt, DisableWinsFlag, Document, EnableWinsFlag, Fields, GCounter, GSet,
-    List, LwwMap, LwwRegister, LwwSet, MaxRegister, MinRegister, MvRegister, OrMap, Plain, PnCounter,
-    RecordMap, RemoveWinsSet, TwoPhaseSet,
+    LwwMap, LwwRegister, LwwSet, MaxRegister, MinRegister, MvRegister, OrMap, Plain, PnCounter, RecordMap,
+    RemoveWinsSet, TwoPhaseSet,
 };
 
 use super::{Dice, Generator, Run, record, repeat, sometimes};
+use crate::crdt::indexed::IndexedList;
+use crate::crdt::removable::Removable;
 use reference::{Editor, Part};
 use rules::Rules;
 
@@ -58,7 +60,7 @@ struct Unreadable {
 
 #[derive(Clone, Debug, Default, PartialEq, Fields)]
 struct Card {
-    count: PnCounter,
+    count: Removable<PnCounter>,
     last: LwwRegister<u8>,
     all: MvRegister<u8>,
     least: MinRegister<u8>,
@@ -68,10 +70,10 @@ struct Card {
     added: AddWinsSet<u8>,
     grown: GSet<u8>,
     once: TwoPhaseSet<u8>,
-    items: List<u8>,
+    items: IndexedList<u8>,
     removed: RemoveWinsSet<u8>,
     timed: LwwSet<u8>,
-    counts: LwwMap<u8, PnCounter>,
+    counts: LwwMap<u8, Removable<PnCounter>>,
     versions: RecordMap<u8, PnCounter>,
 }
 

@@ -24,13 +24,13 @@ use crate::crdt::bits::Bits;
 /// let mut list = Crdt::<List<char>>::default();
 /// let mut follower = ListFollower::default();
 /// let mut view = Vec::new();
-/// for op in [ListOp::Push('a'), ListOp::Push('b'), ListOp::Move { from: 1, to: 0 }] {
+/// for op in [ListOp::Push('a'), ListOp::Push('b'), ListOp::PushFront('c')] {
 ///     let _ = list.apply(&mut replica, op)?;
 ///     for splice in follower.follow(&list) {
 ///         view.splice(splice.range, splice.values);
 ///     }
 /// }
-/// assert_eq!(view, ['b', 'a']);
+/// assert_eq!(view, ['c', 'a', 'b']);
 /// # Ok::<(), quorate::crdt::Refusal>(())
 /// ```
 #[derive(Clone, Debug, Default)]

@@ -18,7 +18,6 @@ use super::place::{Place, Side, later};
 use super::strays::Stray;
 use crate::clock::Dot;
 use crate::crdt::bits::Bits;
-use crate::crdt::table::Dots;
 
 /// The mark that follows the subtrees of all top-level places. The orphans come after it.
 const ROOTS_END: Mark = 2;
@@ -224,21 +223,21 @@ impl Tree {
         }
     }
 
-    /// Hides the items at these indices, and returns them.
-    pub(super) fn hide(&mut self, indices: Range<usize>) -> Dots {
-        let mut items = Dots::with_capacity(indices.len());
-        while items.len() < indices.len()
-            && let Some(Spot { mark, offset: first }) = self.order.select(indices.start)
-        {
-            let mut shown = self.order.offsets(mark);
-            let from_first = shown.without(Bits::consecutive(0, first));
-            for offset in from_first.into_iter().take(indices.len() - items.len()) {
-                items.push(self.item(Spot { mark, offset }));
+    /// Hides `items`. Those that follow each other within a run are hidden together.
+    pub(super) fn hide(&mut self, mut items: &[Dot]) {
+        while let [first, rest @ ..] = items {
+            items = rest;
+            let Some(Spot { mark, offset: start }) = self.place_of(*first) else { continue };
+            let mut shown = self.order.offsets(mark).with(start, false);
+            for offset in shown.without(Bits::consecutive(0, start)) {
+                match items {
+                    [next, rest @ ..] if *next == self.item(Spot { mark, offset }) => items = rest,
+                    _ => break,
+                }
                 shown = shown.with(offset, false);
             }
             self.order.show(mark, shown);
         }
-        items
     }
 
     fn show_at(&mut self, Spot { mark, offset }: Spot, is_shown: bool) {
@@ -309,23 +308,9 @@ impl Tree {
     /// Computes the place for an insertion or a move to `index`, with the dot `dot`. It goes directly after
     /// the preceding visible item, before any tombstones. So text that replaces removed items stays before
     /// whatever others have concurrently inserted behind those items.
-    ///
-    /// With `avoids_tombstones`, the parent is always one of the two visible neighbours, because an older
-    /// release might collect a tombstone without warning.
-    pub(super) fn place_at(
-        &self,
-        index: usize,
-        dot: Dot,
-        moved: Option<Dot>,
-        avoids_tombstones: bool,
-    ) -> Place {
+    pub(super) fn place_at(&self, index: usize, dot: Dot, moved: Option<Dot>) -> Place {
         let previous = index.checked_sub(1).and_then(|before| self.order.select(before));
-        let next = if avoids_tombstones {
-            let is_descendant = previous.is_none_or(|previous| self.order.rank(previous.mark + 1) > index);
-            self.order.select(index).filter(|_| is_descendant)
-        } else {
-            self.successor(previous, index)
-        };
+        let next = self.successor(previous, index);
         let parent = match (previous, next) {
             (_, Some(next)) => Some((self.dot(next), Side::Left)),
             (Some(previous), None) => Some((self.dot(previous), Side::Right)),
