@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use quorate_check::check::{Level, Progress, RunOptions};
 use quorate_check::simulate::{Campaign, Options, campaign};
+use quorate_check::spec::Spec as _;
 use quorate_check::trace::Trace;
 use quorate_check::world::{Limits, Rules};
 use quorate_models::raft::{RaftSpec, protocol};

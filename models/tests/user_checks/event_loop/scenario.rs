@@ -64,7 +64,7 @@ impl Machine for Puppet {
     type Entry = u8;
     type Notice = u8;
 
-    const CAPABILITIES: Capabilities = Capabilities(1);
+    const CAPABILITIES: Capabilities = Capabilities::bit(32);
 
     fn for_peer(message: Letter, peer: Capabilities) -> Option<Letter> {
         (message != Letter::Plain(NOVEL) || peer != Capabilities::NONE).then_some(message)
