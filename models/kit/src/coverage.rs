@@ -320,7 +320,7 @@ pub(crate) struct StepFacts {
     pub(crate) has_unknown_receiver: bool,
     /// A step was withheld because it alone sends more messages than `Limits::in_flight` allows.
     pub(crate) is_oversized: bool,
-    /// A step had another result when it was run again.
+    /// A step or a recovery had another result when it was run again.
     pub(crate) is_impure: bool,
     /// `Machine::for_peer` changes a message for a peer without capabilities.
     pub(crate) adapts_to_peers: bool,

@@ -20,7 +20,7 @@ const STEPS_FIT: &str = "the messages of each step fit in flight";
 const KINDS_ARE_CHECKED: &str = "each `Property` is an `always` or a `sometimes`";
 const PEERS_ARE_ALIKE: &str = "no message has another form for older peers";
 const DISK_FAULTS_OCCUR: &str = "the requests about free space and corruption are made";
-const WRONG_STARTS_OCCUR: &str = "the budget of wrong starts can be spent";
+pub(crate) const WRONG_STARTS_OCCUR: &str = "the budget of wrong starts can be spent";
 const STARTS_FIT: &str = "the first starts and the prologue are within the bounds";
 const PROLOGUE_ENDS: &str = "the prologue runs to its end";
 const REQUESTS_ARE_COUNTED: &str = "requests that depend on their count are counted";
@@ -203,7 +203,7 @@ fn remedy_for_omission(gap: &str) -> Option<&'static str> {
             "`Spec::requests` reads `spent().requests`, which stays 0 in a search without a limit: set `Limits::requests`"
         }
         REQUESTS_CAN_GO_ON => {
-            "unset `Limits::requests`, or exclude `Action::Request` in the claim's `allowed_forever`. To accept that starvation \
+            "lift the limit or the bound that ends the requests, or exclude `Action::Request` in the claim's `allowed_forever`. To accept that starvation \
              goes unnoticed, return `Waiver::EndingRequests` from `Spec::waivers`"
         }
         FAIR_ACTIONS_HAPPEN => {

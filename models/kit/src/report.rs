@@ -132,6 +132,9 @@ impl Report {
     /// Whether the search was complete, no property was violated, and every `sometimes` property was reached. A search that
     /// stopped early does not hold, and neither does a check without properties or without steps. For a
     /// [counterexample](crate::counterexample): whether exactly the expected property was violated.
+    ///
+    /// This is about the [`properties`](Self::properties) of this search. [`assert_holds`](Self::assert_holds) also fails if the
+    /// spec has claims of another kind.
     #[must_use]
     pub fn holds(&self) -> bool {
         matches!(Verdict::of(self), Verdict::Holds | Verdict::ExpectedViolation(..))

@@ -478,7 +478,7 @@ impl<S: Spec> Rules<S> {
     /// What the steps computed so far have done (read the clock, made progress and so on), merged over all
     /// worker threads. `gaps.rs` uses it to find behaviour that the world leaves out.
     pub(crate) fn step_facts(&self) -> StepFacts {
-        let mut facts = StepFacts::default();
+        let mut facts = StepFacts { is_impure: self.notes.is_impure(), ..StepFacts::default() };
         self.step_cache.all().for_each(|memory| facts.add(memory.tally.step_facts));
         facts
     }

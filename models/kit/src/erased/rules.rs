@@ -74,7 +74,7 @@ pub(crate) trait AnyRules: Send + Sync + 'static {
     fn steps(&self, world: &AnyWorld, withheld: &mut Withheld, fair: &mut Withheld) -> Vec<Step>;
     /// The actions that a fair run would have to take eventually, but that a bound withholds in `world`.
     fn withheld_steps(&self, world: &AnyWorld) -> Vec<WithheldStep>;
-    /// The requests that the limit `requests` withholds in `world`.
+    /// The requests that the limit `requests`, or a bound of the spec, withholds in `world`.
     fn withheld_requests(&self, world: &AnyWorld) -> Vec<AnyAction>;
     /// False if `action` is a request that `Spec::requests` does not offer in `world`. Applying an action
     /// does not check this.
@@ -197,12 +197,21 @@ impl<S: Spec> Rules<S> {
         self
     }
 
-    /// The spec's fairness of `action`. A spec names the inbox as a whole, and means its oldest input. No driver
-    /// promises that a later input ever overtakes that one.
+    /// The fairness with which the check treats `action`.
     pub(crate) fn fairness(&self, action: &ActionOf<S>) -> Fairness {
-        match action {
-            Action::Inbox(_, pick, _) if pick.position > 0 => Fairness::Unfair,
-            _ => self.spec().fairness(action),
+        match (action, self.spec().fairness(action)) {
+            // A spec names the inbox as a whole, and means its oldest input. No driver promises that a later input
+            // ever overtakes that one.
+            (Action::Inbox(_, pick, _), _) if pick.position > 0 => Fairness::Unfair,
+            // Other messages can fill the network again and again, and `in_flight` then withholds the expiry, although a
+            // real timer would expire. Strong fairness demands no more than that: a timer that is cancelled in between
+            // must also be set again, which counts as an expiry (see `Step::resets`).
+            (Action::Fire(id, timer, _), Fairness::Weak)
+                if !self.spec().expires_despite_resets(*id, timer) =>
+            {
+                Fairness::Strong
+            }
+            (_, fairness) => fairness,
         }
     }
 
@@ -213,7 +222,7 @@ impl<S: Spec> Rules<S> {
         let Some(id) = action.node() else { return resets };
         for timer in timers.filter(|timer| !spec.expires_despite_resets(id, timer)) {
             let expiry: ActionOf<S> = Action::Fire(id, timer, Script::new());
-            resets.push((fairness_class(&expiry), spec.fairness(&expiry)));
+            resets.push((fairness_class(&expiry), self.fairness(&expiry)));
         }
         resets
     }
@@ -424,13 +433,19 @@ impl<S: Spec> AnyRules for Rules<S> {
     }
 
     fn withheld_requests(&self, world: &AnyWorld) -> Vec<AnyAction> {
-        let mut requests = Vec::new();
-        self.for_each_unoffered(world.typed(), &mut |action, _| {
-            if let Action::Request(..) = action {
-                requests.push(AnyAction::of::<S>(action));
+        let world = world.typed::<S>();
+        let mut withheld = Vec::new();
+        for id in world.ids() {
+            let mut requests = Vec::new();
+            self.spec().requests(world, id, &mut requests);
+            for request in requests {
+                let action = Action::Request(id, request, Script::new());
+                if self.is_withheld_request(world, &action) {
+                    withheld.push(AnyAction::of::<S>(&action));
+                }
             }
-        });
-        requests
+        }
+        withheld
     }
 
     fn is_offered(&self, world: &AnyWorld, action: &AnyAction) -> bool {

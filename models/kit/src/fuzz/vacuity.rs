@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::basics::{Bounds, Kind};
 use crate::erased::{AnyRules, AnyWorld};
-use crate::gaps::{CLOCK_MOVES, add_gaps, remedy};
+use crate::gaps::{CLOCK_MOVES, WRONG_STARTS_OCCUR, add_gaps, remedy};
 use crate::report::{PropertyReport, Report, Verdict};
 use crate::world::Withheld;
 
@@ -37,6 +37,28 @@ fn first_gap(rules: &dyn AnyRules, counts: impl Fn(&PropertyReport) -> bool) -> 
     let verdict = Verdict::Violated(gap.name);
     let remedy = remedy(verdict).unwrap_or_default().to_owned();
     Some([vec![verdict.text()], rules.notes(), vec![remedy]].concat().join("\n"))
+}
+
+/// Checks that a budget of wrong starts can be spent. One input cannot show that, so we look through the first states.
+///
+/// # Errors
+/// None of them offers a wrong start.
+pub(super) fn check_wrong_starts(rules: &dyn AnyRules) -> Result<(), String> {
+    if rules.limits().wrong_starts_max() == 0 || rules.step_facts().offers_wrong_start {
+        return Ok(());
+    }
+    let rules = rules.with_empty_caches();
+    let mut queue = VecDeque::from_iter(rules.initial_world(0));
+    let mut seen = BTreeSet::new();
+    while let Some(world) = queue.pop_front().filter(|_| seen.len() < STATES_MAX) {
+        let mut successors = Vec::new();
+        rules.successors(&world, &mut successors, &mut Withheld::new());
+        if rules.step_facts().offers_wrong_start {
+            return Ok(());
+        }
+        queue.extend(successors.into_iter().filter(|next| seen.insert(next.fingerprint())));
+    }
+    first_gap(&*rules, |gap| gap.name == WRONG_STARTS_OCCUR).map_or(Ok(()), Err)
 }
 
 /// Checks, by a small breadth-first search, that some machine in this world can make progress. Called when

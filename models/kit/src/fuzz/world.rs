@@ -6,7 +6,7 @@ use arbitrary::{Result as Drawn, Unstructured};
 
 use super::Outcome;
 use super::trace_file::failure_text;
-use super::vacuity::{check_active, gap_of_steps};
+use super::vacuity::{check_active, check_wrong_starts, gap_of_steps};
 use crate::spec::Spec;
 use crate::walk::{Walk, choices_of, print_findings, walk_with_late_faults};
 use crate::world::{Limits, Rules, Withheld, World};
@@ -31,7 +31,7 @@ use crate::world::{Limits, Rules, Withheld, World};
 ///   be in flight, sends one to an unknown node, reads a clock that cannot move, or is not deterministic. One input cannot show
 ///   that a premise is never met.
 /// - A world in which nothing can happen, whatever the input. That takes a search of at most 1,024 states, so it can miss a world
-///   whose ticks are unlimited.
+///   whose ticks are unlimited. Likewise, a budget of wrong starts that none of those states can spend.
 ///
 /// # Panics
 /// If the protocol has no initial world.
@@ -41,6 +41,7 @@ pub fn world<S: Spec>(rules: &Rules<S>, bytes: &[u8]) -> Outcome {
     if steps == 0 || !rules.step_facts().has_progress {
         check_active(rules)?;
     }
+    check_wrong_starts(rules)?;
     print_findings(rules, "fuzz::world", type_name::<S>(), steps, &withheld);
     Ok(steps)
 }

@@ -68,7 +68,7 @@ pub(super) struct Graph {
     /// For each bound, how many actions it withheld that are subject to fairness. Such a bound can change the
     /// verdict, so the report names it.
     pub(super) withheld_fair: Withheld,
-    /// How many requests the limit `requests` withheld that some claim allows for ever.
+    /// How many requests a bound withheld that some claim allows for ever.
     pub(super) endless_requests: u64,
     /// Whether every state was expanded.
     pub(super) complete: bool,
@@ -236,12 +236,9 @@ impl Builder<'_> {
     fn expand(&mut self, world: &AnyWorld, at: usize, new: &mut Vec<AnyWorld>) {
         let at = u32::try_from(at).unwrap_or(NONE);
         self.graph.first_edge.resize(at as usize + 1, u32::try_from(self.graph.edges.len()).unwrap_or(NONE));
-        if self.rules.limits().requests == Some(world.spent().requests) {
-            let is_endless =
-                |request: &&AnyAction| self.claims.iter().any(|claim| claim.allows_forever(request));
-            self.graph.endless_requests +=
-                self.rules.withheld_requests(world).iter().filter(is_endless).count() as u64;
-        }
+        let is_endless = |request: &&AnyAction| self.claims.iter().any(|claim| claim.allows_forever(request));
+        self.graph.endless_requests +=
+            self.rules.withheld_requests(world).iter().filter(is_endless).count() as u64;
         for step in self.rules.steps(world, &mut self.graph.withheld, &mut self.graph.withheld_fair) {
             let Step { action, next, fairness, class, resets } = step;
             self.graph.generated += 1;

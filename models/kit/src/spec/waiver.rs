@@ -46,7 +46,7 @@ pub enum Waiver {
     /// hold: if a bound ends the heartbeats that reset a timer, the timer expires in the world and never in a real node.
     BoundedFairness,
     /// A `LeadsTo` that allows requests for ever is judged although [`Limits::requests`](crate::world::Limits::requests)
-    /// ends them. Starvation then goes unnoticed.
+    /// or a bound of the spec ends them. Starvation then goes unnoticed.
     EndingRequests,
     /// A bound withholds the first start of a node, some of its choices, or an action of the prologue.
     BoundedStart,

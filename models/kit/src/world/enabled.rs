@@ -7,7 +7,8 @@ use quorate::id::NodeId;
 use quorate::machine::{Input, InputOf, Machine as _};
 
 use super::choices::{SEARCH_SCRIPTS_MAX, WALK_SCRIPTS_MAX};
-use super::{Action, ActionOf, CrashPoint, Rules, Script, World};
+use super::transition::Cause;
+use super::{Action, ActionOf, CrashPoint, Refused, Rules, Script, World, node_index};
 use crate::hash::fingerprint;
 use crate::network::{Envelope, InFlight};
 use crate::node::{CrashCut, Frozen, Node};
@@ -297,6 +298,16 @@ impl<S: Spec> Rules<S> {
                 }
             }
         }
+    }
+
+    /// Whether the limit `requests` or a bound of the spec withholds `action`, which is a request. `in_flight` only delays it.
+    pub(crate) fn is_withheld_request(&self, world: &World<S>, action: &ActionOf<S>) -> bool {
+        let Action::Request(id, request, script) = action else { return false };
+        let is_bounded = |node| {
+            matches!(self.cached_step(*id, node, &Cause::Request(request), script), Err(Refused::Bound(_)))
+        };
+        self.limits.requests.is_some_and(|most| world.spent.requests >= most)
+            || world.nodes.get(node_index(*id)).is_some_and(is_bounded)
     }
 
     /// Fills in the choices for the step that `action` causes, if machines make choices. `draw` receives the

@@ -56,11 +56,14 @@ impl<S: Spec> Rules<S> {
         let node = world.nodes.get(super::node_index(id))?;
         let course = self.cached_step(id, node, &cause, script).ok()?;
         let phase = course.phases.first()?;
-        // A crash before the first visible output equals a crash before the step, whose input is then lost.
         let first =
             phase.outputs.iter().position(|it| matches!(it, Output::Send { .. } | Output::Notify(_)))?;
+        // A crash before the first visible output equals a crash before the step, whose input is then lost. But a network
+        // without losses cannot lose that input in any other way.
+        let consumes_message = matches!(step, Action::Deliver(..)) && self.is_lossless();
         let mut crashes = Vec::new();
-        for (outputs, output) in phase.outputs.iter().enumerate().skip(first + 1) {
+        for (outputs, output) in phase.outputs.iter().enumerate().skip(first + usize::from(!consumes_message))
+        {
             if phase.after.is_lost_only_by_crash(output) {
                 self.for_each_restart(id, node, CrashCut::after(0), scripts_max, &mut |restart: Script| {
                     let point = CrashPoint::InStep { step: Box::new(step.clone()), outputs };

@@ -1,11 +1,8 @@
 //! Collects what the scope summary (see `scope_summary.rs`) must mention about the rules of a world: merged
 //! messages, starts that were cut short, and a step that is not deterministic.
 
-use std::fmt::Debug;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
-
-use quorate::id::NodeId;
 
 use super::Rules;
 use crate::spec::Spec;
@@ -16,7 +13,7 @@ const MERGED_IN_LEDGER: &str = "equal messages that waited for one fsync were me
 #[derive(Default)]
 pub(crate) struct Notes {
     has_merged: AtomicBool,
-    has_impure_step: AtomicBool,
+    is_impure: AtomicBool,
     /// Whether the spec has its own `check_transition`, once `preview.rs` has found that out.
     pub(super) checks_transitions: OnceLock<bool>,
     lines: Mutex<Vec<String>>,
@@ -30,11 +27,15 @@ impl Notes {
         }
     }
 
-    /// Names the first step that has different results. There may be thousands more.
-    pub(super) fn note_impure_step(&self, id: NodeId, input: &dyn Debug, machine: &dyn Debug) {
-        if !self.has_impure_step.swap(true, Ordering::Relaxed) {
-            self.add(format!("{id} gives different results for {input:?} in the state {machine:?}"));
+    /// Notes a step or a recovery that has different results. We describe only the first, because there may be thousands.
+    pub(super) fn note_impurity(&self, describe: impl FnOnce() -> String) {
+        if !self.is_impure.swap(true, Ordering::Relaxed) {
+            self.add(describe());
         }
+    }
+
+    pub(super) fn is_impure(&self) -> bool {
+        self.is_impure.load(Ordering::Relaxed)
     }
 
     pub(crate) fn add(&self, line: String) {

@@ -195,13 +195,15 @@ impl<S: Spec> StepRunner<'_, S> {
 
     /// Runs a step again, and notes if the node then differs from `after`. A search caches each step, so it would
     /// otherwise explore only one result of a step that reads a random number or the order of a `HashMap`.
-    fn repeat(&mut self, before: &Node<S>, input: &InputOf<S::Machine>, script: &[u32], after: &Node<S>) {
+    fn repeat(&self, before: &Node<S>, input: &InputOf<S::Machine>, script: &[u32], after: &Node<S>) {
         for _ in 0..self.repetitions {
             let mut again = before.clone();
             let stepped = catch_panic(|| again.step(self.rules, input.clone(), script, &mut Vec::new()));
             if stepped.is_none() || again != *after {
-                self.facts.is_impure = true;
-                return self.rules.notes.note_impure_step(self.id, input, &before.machine);
+                let (id, machine) = (self.id, &before.machine);
+                let describe =
+                    || format!("{id} gives different results for {input:?} in the state {machine:?}");
+                return self.rules.notes.note_impurity(describe);
             }
         }
     }

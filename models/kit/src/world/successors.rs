@@ -36,7 +36,8 @@
 //! - Before the crash, others can only observe the immediate effects of the waiting node. So the node itself
 //!   may still take steps if they can make it send
 //!   ([`Spec::sends_before_persist`](crate::spec::Spec::sends_before_persist)), and
-//!   requests are always tried.
+//!   requests are always tried. For the same reason, the fsync pauses at a record that releases an input to the
+//!   node's own inbox.
 //!
 //! This needs more than invisible faults: neither properties nor requests may compare the state of one node
 //! with actions of others
@@ -211,17 +212,20 @@ impl<S: Spec> Rules<S> {
         self.atomic_flushes && self.late_losses && self.spec.flushes_atomically()
     }
 
-    /// The successor in which all pending records of the silent node `id` become durable, with no other
+    /// The successor in which the pending records of the silent node `id` become durable, with no other
     /// action in between. See "Atomic flushes" in the module header.
     fn flush_silent(&self, world: &World<S>, id: NodeId) -> Option<Successor<S>> {
         let action = Action::Flush(id);
         let (mut next, mut times) = (self.apply_unbounded(world, &action).ok()?.world, 1);
-        while next.violated_property.is_none() && next.node(id).is_some_and(|node| node.ledger.has_pending())
-        {
+        let inputs = |world: &World<S>| world.node(id).map(|node| node.inbox.len());
+        let waits = |world: &World<S>| {
+            world.violated_property.is_none() && world.node(id).is_some_and(|node| node.ledger.has_pending())
+        };
+        while waits(&next) && (inputs(&next) == inputs(world) || !self.spec.sends_before_persist()) {
             next = self.apply_unbounded(&next, &action).ok()?.world;
             times += 1;
         }
-        let next = self.canonicalize(World { silent_node: None, ..next });
+        let next = self.canonicalize(World { silent_node: waits(&next).then_some(id), ..next });
         Some(Successor { lost: Lost::new(), action, times, next })
     }
 }

@@ -30,6 +30,8 @@ use crate::spec::{Event, MessageOf, Observation, RequestOf, Spec, TimerOf};
 /// How often the steps that `Rules::thorough_steps` counts are run again. One with two equally likely results then goes
 /// unnoticed with a probability of 1 in 256.
 const THOROUGH_REPETITIONS: usize = 8;
+/// How often a search runs each recovery again. A world has far fewer disks than steps.
+const RECOVERY_REPETITIONS: usize = 4;
 /// The capacity of the caches in a world with one node. Its node and its history are the whole state, so few
 /// transitions occur twice, and large caches would only keep old states in memory.
 const SINGLE_NODE_CAPACITY: usize = 256;
@@ -439,6 +441,14 @@ impl<S: Spec> Rules<S> {
         let recovered = catch_panic(|| self.spec.recover(id, left.disk(), left.applied));
         let recovered = recovered.ok_or_else(Breach::recovery_panicked)?;
         let machine = recovered.map_err(|error| Breach::recovery_failed(&error))?;
+        let repetitions = if self.thorough_steps > 0 { RECOVERY_REPETITIONS } else { 1 };
+        let differs = |_| {
+            catch_panic(|| self.spec.recover(id, left.disk(), left.applied).ok()).flatten().as_ref()
+                != Some(&machine)
+        };
+        if self.repeats_steps && (0..repetitions).any(differs) {
+            self.notes.note_impurity(|| format!("{id} recovers to different states from {:?}", left.disk()));
+        }
         // Skip the comparison if the machine has never written anything. A new machine may persist its
         // initial state only in its first step, so it need not match the empty disk yet.
         if !is_first_start {

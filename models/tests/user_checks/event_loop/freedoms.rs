@@ -291,6 +291,60 @@ fn an_ordered_channel_loses_messages_unless_it_is_lossless() {
     assert_all_hold(Scenario { is_lossy: false, ..gapless }, limits(1, 0));
 }
 
+#[test]
+fn a_crash_loses_a_message_that_a_lossless_channel_has_delivered() {
+    let properties = || claim(|world| [1, 2, 1, 3].starts_with(world.history()));
+    assert_refuted(
+        &Scenario { properties, is_lossy: false, ..SEQUENCE },
+        limits(1, 1),
+        "crashes during that step",
+    );
+}
+
+#[test]
+fn atomic_flushes_let_a_loopback_arrive_between_two_records() {
+    let hasty = Scenario {
+        step: |puppet, input, cx| match input {
+            Input::Request(_) => {
+                cx.persist(Record::Put { cell: CELL, value: 1 });
+                cx.send(puppet.me, Letter::Plain(0));
+                cx.persist(Record::Put { cell: CELL, value: 2 });
+            }
+            Input::Message { message, .. } if puppet.me != PEER => cx.send_immediate(PEER, message),
+            Input::Message { .. } => puppet.count = 1,
+            _ => {}
+        },
+        properties: || {
+            claim(|world| count_at(world, 1) == 0 || world.nodes()[0].disk().get(CELL) == Some(&2))
+        },
+        hides_faults: true,
+        ..SCENARIO
+    };
+    assert_refuted(&hasty, limits(1, 1), "hears itself");
+}
+
+#[test]
+fn heartbeats_that_fill_the_network_do_not_starve_another_timer() {
+    let two_timers = Scenario {
+        step: |puppet, input, cx| match input {
+            Input::Start if puppet.me != PEER => (0..2).for_each(|timer| cx.set_timer(timer, SOON)),
+            Input::Timer(timer) => {
+                cx.send(PEER, Letter::Plain(timer));
+                cx.set_timer(timer, SOON);
+            }
+            Input::Message { message: Letter::Plain(timer), .. } => puppet.count |= timer,
+            _ => {}
+        },
+        leads_to: || {
+            vec![LeadsTo { from: |it| count_at(it, 1) == 0, to: |it| count_at(it, 1) == 1, ..drains() }]
+        },
+        waivers: &[Waiver::EndingRequests],
+        ..SCENARIO
+    };
+    assert_all_hold(two_timers.clone(), limits(0, 0));
+    assert_all_hold(Scenario { is_ordered: true, ..two_timers }, limits(0, 0));
+}
+
 /// The built-in search skips a successor whose fingerprint it knows in advance, and stateright builds each.
 #[test]
 fn both_engines_count_the_same_states_without_reductions() {

@@ -87,6 +87,7 @@ pub(super) struct Scenario {
     pub(super) is_ordered: bool,
     pub(super) is_lossy: bool,
     pub(super) merges: bool,
+    /// Claims invisible faults and atomic flushes.
     pub(super) hides_faults: bool,
     pub(super) waivers: &'static [Waiver],
 }
@@ -180,6 +181,10 @@ impl Spec for Scenario {
 
     fn merges_equal_messages(&self) -> bool {
         self.merges
+    }
+
+    fn flushes_atomically(&self) -> bool {
+        self.hides_faults
     }
 
     fn faults_are_invisible(&self) -> bool {

@@ -59,6 +59,19 @@ fn a_limit_of_requests_does_not_hide_starvation() {
 }
 
 #[test]
+fn a_bound_of_the_spec_does_not_hide_starvation() {
+    let step: Step = |puppet, input, cx| {
+        let count = puppet.count;
+        (STARVES.step)(puppet, input, cx);
+        puppet.count *= count + 1;
+    };
+    assert_fails(
+        || assert_all_hold(Scenario { step, count_max: 3, ..STARVES }, ENDLESS),
+        &["Waiver::EndingRequests"],
+    );
+}
+
+#[test]
 fn a_bound_does_not_end_the_heartbeats_that_starve_a_timer() {
     let heartbeats = Scenario {
         step: |puppet, input, cx| match input {
@@ -112,6 +125,7 @@ fn a_budget_of_wrong_starts_needs_a_wrong_disk() {
     let limits = Limits { wrong_starts: Some(1), ..limits(2, 0) };
     assert_fails(|| assert_all_hold(TOGGLES, limits), &["Spec::wrong_start"]);
     assert_fails(|| drop(assert_walks_hold(TOGGLES, limits, 0..2, 9)), &["Spec::wrong_start"]);
+    assert!(fuzz::world(&Rules::new(TOGGLES, limits), &[0; 16]).unwrap_err().contains("Spec::wrong_start"));
 }
 
 #[test]
