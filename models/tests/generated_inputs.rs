@@ -30,6 +30,12 @@ impl PublicEnum {
     }
 }
 
+/// A variant that holds `Uninhabited` only keeps the numbers of the later ones, and nobody can make it.
+fn is_inhabited(variant: &syn::Variant) -> bool {
+    let mut types = variant.fields.iter().map(|field| &field.ty);
+    !types.any(|it| matches!(it, syn::Type::Path(it) if it.path.is_ident("Uninhabited")))
+}
+
 /// The public enums of a module of the core, such as `raft/membership`, and of the modules below it.
 fn public_enums(module: &str) -> Vec<PublicEnum> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../src/core").join(module);
@@ -39,7 +45,12 @@ fn public_enums(module: &str) -> Vec<PublicEnum> {
         match item {
             syn::Item::Enum(item) if matches!(item.vis, syn::Visibility::Public(_)) => {
                 let path = format!("quorate_core::{}::{}", module.replace('/', "::"), item.ident);
-                let variants = item.variants.iter().map(|variant| variant.ident.to_string()).collect();
+                let variants = item
+                    .variants
+                    .iter()
+                    .filter(|it| is_inhabited(it))
+                    .map(|it| it.ident.to_string())
+                    .collect();
                 enums.push(PublicEnum { path, variants });
             }
             syn::Item::Mod(child) if child.content.is_none() => {

@@ -45,8 +45,11 @@ fn transaction(hasty: Option<NodeId>) -> ActorModel<Node> {
         let member = if me == COORDINATOR { Either::Left(member) } else { Either::Right(member) };
         Ok(MaybeHasty { machine: Role::recover(member, disk, 0)?, is_hasty: hasty == Some(me) })
     });
-    let node =
-        node.with_requests(requests).with_notices(|notice| outcome(notice).is_some()).with_timers(|_| false);
+    let node = node
+        .with_frozen_clock()
+        .with_requests(requests)
+        .with_notices(|notice| outcome(notice).is_some())
+        .with_timers(|_| false);
     ActorModel::new((), ())
         .actors(nodes.map(|_| node.clone()))
         .init_network(Network::new_unordered_nonduplicating([]))

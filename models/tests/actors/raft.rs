@@ -57,6 +57,7 @@ fn node(me: NodeId, hasty: Option<NodeId>) -> Node {
         Ok(MaybeHasty { machine: Raft::recover(member.clone(), disk, 0)?, is_hasty: hasty == Some(me) })
     });
     let node = node
+        .with_frozen_clock()
         .with_disk(disk)
         .with_notices(|notice| matches!(notice, Notice::LeaderChanged { leader: Some(_), .. }));
     if me == VOTER { node.with_timers(|_| false) } else { node.with_timers(|timer| timer == Timer::Election) }

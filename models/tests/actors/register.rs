@@ -57,7 +57,8 @@ fn violation_with(hasty: Option<NodeId>) -> Option<&'static str> {
     let server = MachineActor::<MaybeHasty<Server>>::new(move |me, disk| {
         let machine = Server(disk.get(VALUE).copied().unwrap_or(UNWRITTEN));
         Ok(MaybeHasty { machine, is_hasty: hasty == Some(me) })
-    });
+    })
+    .with_frozen_clock();
     let model = ActorModel::new((), LinearizabilityTester::new(Register(UNWRITTEN)))
         .actor(RegisterActor::Server(server))
         .actor(RegisterActor::Client { put_count: 1, server_count: 1 })

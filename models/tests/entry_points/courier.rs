@@ -154,7 +154,7 @@ impl Spec for Flaw {
 
     /// The requests are numbered, so they need a limit. The matrix shows each entry point's summary of what it skips.
     fn waivers(&self) -> &[Waiver] {
-        &[Waiver::EndingRequests, Waiver::SkippedClaims, Waiver::UnmetInWalks]
+        &[Waiver::BoundedFairness, Waiver::EndingRequests, Waiver::SkippedClaims, Waiver::UnmetInWalks]
     }
 
     fn makes_choices(&self) -> bool {

@@ -215,7 +215,11 @@ impl Spec for Sketch {
 
     /// The summaries of these checks must name what the waivers let pass.
     fn waivers(&self) -> &[Waiver] {
-        &[Waiver::EndingRequests, Waiver::SkippedClaims]
+        match self {
+            // A test counts the steps of this one, and the check for determinism would run each twice.
+            Self::Picks { .. } => &[Waiver::EndingRequests, Waiver::SkippedClaims, Waiver::Repetition],
+            _ => &[Waiver::EndingRequests, Waiver::SkippedClaims],
+        }
     }
 
     fn loses_messages(&self) -> bool {

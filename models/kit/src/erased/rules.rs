@@ -13,7 +13,8 @@ use crate::replay::crash_effects;
 use crate::spec::{Claim, MessageOf, PhaseLabel, RequestOf, Shown, Spec, TimerOf, Waiver};
 use crate::symmetry::Renaming;
 use crate::world::{
-    Action, ActionOf, IsKnown, Limits, Refused, Rules, Script, Successor, Withheld, bounds, count_withheld,
+    Action, ActionOf, IsKnown, Limits, Refused, Rules, Script, Successor, Withheld, World, bounds,
+    count_withheld,
 };
 
 /// A type-erased [`Rules`]. Undocumented methods forward to the `Rules` method of the same name. Properties
@@ -206,21 +207,27 @@ impl<S: Spec> Rules<S> {
             // Other messages can fill the network again and again, and `in_flight` then withholds the expiry, although a
             // real timer would expire. Strong fairness demands no more than that: a timer that is cancelled in between
             // must also be set again, which counts as an expiry (see `Step::resets`).
-            (Action::Fire(id, timer, _), Fairness::Weak)
-                if !self.spec().expires_despite_resets(*id, timer) =>
-            {
-                Fairness::Strong
-            }
+            (Action::Fire(..), Fairness::Weak) => Fairness::Strong,
             (_, fairness) => fairness,
         }
     }
 
-    /// Computes [`Step::resets`] from the `timers` that `action` has set.
-    fn resets(&self, action: &ActionOf<S>, timers: impl Iterator<Item = TimerOf<S>>) -> Vec<(u64, Fairness)> {
-        let spec = self.spec();
+    /// Computes [`Step::resets`] from the `timers` that `action` has set in `world`.
+    fn resets(
+        &self,
+        world: &World<S>,
+        action: &ActionOf<S>,
+        timers: impl Iterator<Item = TimerOf<S>>,
+    ) -> Vec<(u64, Fairness)> {
         let mut resets = Vec::new();
         let Some(id) = action.node() else { return resets };
-        for timer in timers.filter(|timer| !spec.expires_despite_resets(id, timer)) {
+        // `expires_despite_resets` is about a timer that keeps running. After a cancellation or a crash, its delay starts again.
+        let is_running = |timer: TimerOf<S>| {
+            !matches!(action, Action::Crash(..))
+                && world.node(id).is_some_and(|node| node.ledger.timers().iter().any(|(it, _)| it == timer))
+        };
+        let keeps_deadline = |timer| self.spec().expires_despite_resets(id, &timer) && is_running(timer);
+        for timer in timers.filter(|timer| !keeps_deadline(*timer)) {
             let expiry: ActionOf<S> = Action::Fire(id, timer, Script::new());
             resets.push((fairness_class(&expiry), self.fairness(&expiry)));
         }
@@ -385,7 +392,7 @@ impl<S: Spec> AnyRules for Rules<S> {
         for action in &actions {
             match self.apply_bounded(world, action) {
                 Ok(applied) => steps.push(Step {
-                    resets: self.resets(action, applied.timers_set()),
+                    resets: self.resets(world, action, applied.timers_set()),
                     next: AnyWorld::new(applied.world),
                     action: AnyAction::of::<S>(action),
                     fairness: self.fairness(action),

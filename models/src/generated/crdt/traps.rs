@@ -2,18 +2,19 @@
 
 use std::fmt::Debug;
 
-use quorate::crdt::sync::{AntiEntropy, Cell, Changes};
+use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Notice};
 use quorate::crdt::{
     Crdt, Document, DotStore, Fields, JoinError, List, ListOp, LwwRegister, MapOp, OrMap, PnCounter, Refusal,
     SetOp,
 };
 use quorate::durable::{Image, Recover, RecoverError};
+use quorate::id::NodeId;
 use quorate::wire::DecodeError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::board::{Board, BoardOp, Boards, add};
-use super::{Dice, Generator, Run, received, record, repeat, replicas};
+use super::{Dice, Generator, Network, Run, received, record, repeat, replicas};
 
 const MISREAD: &str = "a changed type is refused";
 const UNCHANGED: &str = "a changed type reads the values that it does not affect";
@@ -66,7 +67,7 @@ version!(Inserted { Opened, Refunded { from: u32, to: u32 }, Paid(Option<u32>), 
 version!(Appended { Opened, Paid { from: u64, to: u64 }, Counted(Option<u32>), Closed });
 
 /// A later version of `Board`, whose counters can go down.
-#[derive(Clone, Default, PartialEq, Fields)]
+#[derive(Clone, Debug, Default, PartialEq, Fields)]
 struct SignedBoard {
     views: OrMap<usize, PnCounter>,
 }
@@ -115,6 +116,25 @@ fn change_type(dice: &mut Dice, run: &mut Run) {
     next.epoch.0 += 1;
     let error = AntiEntropy::recover(next, &disk, 0).err();
     assert_eq!(error, has_count.then_some(RecoverError::ChangedType("views")));
+    send_to_changed_type(dice);
+}
+
+/// A replica with the later type must report each message that has a count, and take no count from it.
+fn send_to_changed_type(dice: &mut Dice) {
+    let mut earlier = Boards::new(2, usize::MAX);
+    let mut later = Network::<Document<SignedBoard>>::new(2, usize::MAX);
+    earlier.change(0, add(dice.roll(1..=200).into()));
+    for _ in 0..3 {
+        later.queue.extend(earlier.queue.iter().filter(|(from, ..)| *from == 0).cloned());
+        later.deliver(usize::MAX);
+        earlier.deliver(1);
+        earlier.tick();
+    }
+    let peer = &later.peers[1];
+    let reports: Vec<_> = peer.notices.iter().filter(|it| matches!(it, Notice::ChangedType { .. })).collect();
+    reports.iter().for_each(record);
+    assert_eq!(reports.first(), Some(&&Notice::ChangedType { from: NodeId(0), field: "views".into() }));
+    assert!(peer.machine.state().views.is_empty());
 }
 
 /// Makes an operation from indices, and lets another replica's insertions arrive before it is applied.
@@ -128,7 +148,7 @@ fn apply_late(dice: &mut Dice, run: &mut Run) {
     let _ = list.apply_all(&mut ann, (0..LEN).map(ListOp::Push)).unwrap();
     let mut expected: Vec<usize> = (0..LEN).collect();
     let [from, to] = [dice.index(LEN), dice.index(LEN)];
-    let ops = match dice.index(4) {
+    let ops = match dice.index(6) {
         0 => {
             expected.insert(from, NEW);
             vec![list.insert_op(from, NEW).unwrap()]
@@ -139,13 +159,21 @@ fn apply_late(dice: &mut Dice, run: &mut Run) {
             expected.insert(to, item);
             vec![list.move_op(from, to).unwrap()]
         }
+        3 => {
+            expected.insert(from, NEW);
+            vec![ListOp::InsertBefore(list.id(from).unwrap(), NEW)]
+        }
+        4 => {
+            expected.push(NEW);
+            vec![ListOp::Push(NEW)]
+        }
         _ => {
             let (range, values) = (from.min(to)..from.max(to), NEW..NEW + dice.index(3));
             expected.splice(range.clone(), values.clone());
             list.splice_ops(range, values).unwrap()
         }
     };
-    record(&ops);
+    ops.iter().for_each(record);
     let mut remote = list.clone();
     for value in REMOTE..REMOTE + dice.index(4) {
         let op = remote.insert_op(dice.index(remote.len() + 1), value).unwrap();
@@ -197,11 +225,13 @@ fn share_replica(dice: &mut Dice, _: &mut Run) {
             has_last_change[at] = true;
         }
         let result = states[at].apply(&mut shared, MapOp::Update(0, 1)).map(drop);
-        record(&result);
+        result.err().iter().for_each(record);
         assert_eq!(result.err(), (!has_last_change[at]).then_some(Refusal::OtherState));
         if result.is_ok() {
             has_last_change[1 - at] = false;
-            assert_eq!(states[at].apply(&mut shared, MapOp::Remove(0)), Err(Refusal::RemovesCounter));
+            let refusal = states[at].apply(&mut shared, MapOp::Remove(0)).unwrap_err();
+            record(&refusal);
+            assert_eq!(refusal, Refusal::RemovesCounter);
             assert!(!states[at].is_empty() && states[at].seen().runs().len() == 1, "the state has no gap");
         }
     }

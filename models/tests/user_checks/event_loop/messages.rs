@@ -38,6 +38,8 @@ enum Habit {
     Plain,
     /// Each heartbeat sets the timer of the sender anew.
     Resets,
+    /// Each heartbeat is answered with one, so the network never becomes empty.
+    Echoes,
     AdmitsNothing,
     PanicsInAdmission,
     Sends(Message),
@@ -99,6 +101,9 @@ impl Machine for Peer {
             Input::Message { message: Message::Heartbeat, .. } if self.habit == Habit::Resets => {
                 cx.set_timer((), PERIOD);
             }
+            Input::Message { from, message: Message::Heartbeat } if self.habit == Habit::Echoes => {
+                cx.send(from, Message::Heartbeat);
+            }
             Input::Request(()) => self.generation += 1,
             _ => {}
         }
@@ -116,7 +121,8 @@ struct Link {
 }
 
 const fn link(habit: Habit) -> Link {
-    Link { habit, timers: Fairness::Weak, expires_despite_resets: None, can_expire: true, waivers: &[] }
+    let waivers = &[Waiver::EndingRequests, Waiver::OlderPeers];
+    Link { habit, timers: Fairness::Weak, expires_despite_resets: None, can_expire: true, waivers }
 }
 
 impl Spec for Link {
@@ -140,7 +146,7 @@ impl Spec for Link {
     }
 
     fn observe(&self, seen: &Observation<'_, Self>, (): &mut ()) -> Result<(), &'static str> {
-        let refuses = self.habit == Habit::AdmitsNothing && self.waivers.is_empty();
+        let refuses = self.habit == Habit::AdmitsNothing && !self.waivers.contains(&Waiver::Admission);
         ensure(!refuses || !matches!(seen.event, Event::Received { .. }), NOT_OBSERVED)
     }
 
@@ -192,7 +198,8 @@ fn a_message_has_the_origin_with_which_it_was_sent() {
 fn a_message_that_is_not_admitted_is_not_stepped() {
     let refusing = link(Habit::AdmitsNothing);
     assert_fails(|| checked(refusing, 3).assert_holds(), &[ARRIVES]);
-    checked(Link { waivers: &[Waiver::Admission], ..refusing }, 3).assert_holds();
+    let waivers = &[Waiver::Admission, Waiver::EndingRequests, Waiver::OlderPeers];
+    checked(Link { waivers, ..refusing }, 3).assert_holds();
 }
 
 #[test]
@@ -239,7 +246,7 @@ fn a_replay_accepts_the_lasso_of_a_timer_that_is_set_anew() {
 fn a_lasso_that_a_bound_causes_names_the_bound() {
     let plain = link(Habit::Plain);
     let timer = "`n0: timer ()` never happens";
-    assert_fails(|| checked(plain, 1).assert_holds(), &[timer, "the bound `in_flight`"]);
+    assert_fails(|| checked(link(Habit::Echoes), 1).assert_holds(), &[timer, "the bound `in_flight`"]);
     let without_timers = Link { can_expire: false, ..plain };
     assert_fails(|| checked(without_timers, 3).assert_holds(), &[timer, "the bound `can_expire`"]);
 }

@@ -1,7 +1,7 @@
 //! Anti-entropy with options that differ between nodes and between starts, under late messages, hung disks and crashes.
 //! Meanwhile a new member may join. With the lowest id, it takes over the collections.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::{replace, swap, take};
 use std::sync::Arc;
 use std::time::Duration;
@@ -130,8 +130,10 @@ struct Application {
     acknowledged: ChangeSet,
     /// The changes of the state that the next one may drop.
     outdated: ChangeSet,
-    /// The changes of all lost states that were reported. Nobody dismisses them.
+    /// The changes of all lost states that were reported.
     reported: ChangeSet,
+    /// The changes of each reported state that has not been dismissed, by its number.
+    undismissed: BTreeMap<u64, ChangeSet>,
     /// The latest digest that did not wait for the disk. Other nodes may rely on it.
     promised: Digest,
 }
@@ -146,6 +148,7 @@ impl Application {
             acknowledged: 0,
             outdated: 0,
             reported: 0,
+            undismissed: BTreeMap::new(),
             promised: machine.digest(),
         }
     }
@@ -222,6 +225,11 @@ impl Cluster {
                 network.request(node, request);
             }
             16 if self.hazards.restores => self.restore(draw),
+            16 => network.request(node, Request::Dismiss { id: ID, number: u64::MAX }),
+            19 if !self.applications[node].undismissed.is_empty() => {
+                let (number, _) = self.applications[node].undismissed.pop_first().unwrap();
+                network.request(node, Request::Dismiss { id: ID, number });
+            }
             17 | 18 => network.deliver(1 + draw(4)),
             _ => {
                 network.tick();
@@ -344,13 +352,15 @@ impl Cluster {
         let application = &self.applications[node];
         let shown = changes_of(&application.copy);
         let promised = application.promised.clone();
-        let undismissed = application.reported;
+        let undismissed = application.undismissed.clone();
         self.start(node, draw);
         // A pruning can be durable before its notice is released. The start must then report what it dropped.
         let Application { copy, reported, .. } = &self.applications[node];
         let reported = if self.hazards.may_drop_changes() { *reported } else { 0 };
         assert_eq!(shown & !changes_of(copy) & !reported, 0, "a crash loses changes without a report");
-        assert_eq!(undismissed & !self.applications[node].reported, 0, "a crash loses a reported state");
+        let repeated = &self.applications[node].undismissed;
+        let is_repeated = |(number, changes)| repeated.get(number) == Some(changes);
+        assert!(undismissed.iter().all(is_repeated), "a crash loses a reported state");
         let found = &self.applications[node].promised;
         let has_decisions = promised.decisions.iter().all(|(of, it)| found.decisions.get(of) >= Some(it));
         let has_prunings = promised.generations.iter().all(|(of, it)| found.generations.get(of) >= Some(it));
@@ -408,8 +418,9 @@ impl Cluster {
         let application = &mut self.applications[node];
         let is_repeated = |notice: &mut Notice<Store>| matches!(notice, Notice::Outdated { .. });
         for notice in self.network.peers[node].notices.extract_if(.., is_repeated) {
-            if let Notice::Outdated { state, .. } = notice {
+            if let Notice::Outdated { state, number } = notice {
                 application.reported |= changes_of(&state);
+                application.undismissed.insert(number, changes_of(&state));
             }
         }
         self.observe(node);
@@ -437,7 +448,8 @@ impl Cluster {
                     assert_ne!(changes_of(&application.copy) & id.0, 0, "an answer precedes its change");
                     application.acknowledged |= id.0;
                 }
-                Notice::Outdated { state, .. } if self.hazards.may_drop_changes() => {
+                Notice::Outdated { state, number } if self.hazards.may_drop_changes() => {
+                    application.undismissed.insert(number, changes_of(&state));
                     assert_eq!(state, application.copy);
                     application.outdated = changes_of(&state);
                     application.reported |= application.outdated;
