@@ -15,10 +15,11 @@ use std::sync::Arc;
 
 use quorate::id::{NodeId, Permutation, Permute};
 use quorate::machine::Origin;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use smallvec::SmallVec;
 
 use crate::hash::fingerprint;
-use crate::spec::Data;
 
 /// How many messages are stored without allocation.
 const INLINE: usize = 4;
@@ -27,7 +28,7 @@ const INLINE: usize = 4;
 ///
 /// # Errors
 /// Why it cannot be encoded or decoded.
-pub(crate) fn transmitted<M: Data>(message: &M) -> Result<M, String> {
+pub(crate) fn transmitted<M: Serialize + DeserializeOwned>(message: &M) -> Result<M, String> {
     let mut bytes = Vec::new();
     quorate::wire::encode(message, usize::MAX, &mut bytes).map_err(|error| error.to_string())?;
     quorate::wire::decode(&bytes).map_err(|error| error.to_string())

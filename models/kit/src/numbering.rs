@@ -3,8 +3,7 @@
 //! later requests would never be explored.
 
 use crate::spec::Spec;
-use crate::walk::walk_from;
-use crate::world::{Limits, Rules, Spent, World, draws_from};
+use crate::world::{Limits, Rules, Spent, TOO_WIDE, Withheld, World, draws_from};
 
 /// The length of the random walk with which `lacks_count` probes the spec.
 const PROBE_ACTIONS: usize = 256;
@@ -22,14 +21,26 @@ pub(crate) fn lacks_count<S: Spec>(spec: &S, limits: Limits) -> bool {
     };
     let rules = Rules::new(spec.clone(), limits);
     let Some(start) = rules.initial_world(0) else { return false };
+    let mut world = start.counting();
     let mut draw = draws_from(&"requests");
-    let choices = (0..PROBE_ACTIONS).map(|_| u16::try_from(draw(1 << u16::BITS)).unwrap_or(0));
-    let mut differs = false;
-    walk_from(&rules, 0, start, choices, |_, _, world| {
-        let spent = Spent { requests: 0, ..*world.spent() };
+    for _ in 0..PROBE_ACTIONS {
+        let mut actions = Vec::new();
+        rules.actions_of_walk(&world, &mut actions, &mut Withheld::new());
+        if actions.is_empty() || rules.violated(&world).is_some() {
+            break;
+        }
+        let picked = draw(u32::try_from(actions.len()).unwrap_or(u32::MAX));
+        let mut action = actions.swap_remove(picked as usize);
+        if action.choices() == TOO_WIDE {
+            rules.fill_in_choices(&world, &mut action, &mut draw);
+        }
+        let Ok(next) = rules.apply_keeping_names(&world, &action) else { continue };
+        world = next;
         let mut uncounted = world.clone();
-        uncounted.counted = Some(Box::new(spent));
-        differs |= offered(world) != offered(&uncounted);
-    });
-    differs
+        uncounted.counted = Some(Box::new(Spent { requests: 0, ..*world.spent() }));
+        if offered(&world) != offered(&uncounted) {
+            return true;
+        }
+    }
+    false
 }

@@ -191,7 +191,7 @@ pub(crate) fn print_findings(
 }
 
 /// As [`walk_by`], from `world`, which is the initial world with the index `origin`.
-pub(crate) fn walk_from<S: Spec>(
+fn walk_from<S: Spec>(
     rules: &Rules<S>,
     origin: usize,
     world: World<S>,
