@@ -241,9 +241,15 @@ impl<T> List<T> {
     /// Creates a place (a position in the tree) directly before the item at `index`, and returns it for the
     /// delta. The place is for the item `moved`, or else for a new item.
     fn place(&mut self, index: usize, moved: Option<Dot>, change: &mut Change<'_>) -> Places {
-        let (tree, dot) = (self.tree.0.get_or_insert_with(|| Box::new(Tree::new())), change.event());
-        let place = tree.place_at(index, dot, moved);
-        tree.add(dot, &place, moved.is_none_or(|item| self.items.contains(item)));
+        let dot = change.event();
+        let place = self.tree.0.get_or_insert_with(|| Box::new(Tree::new())).place_at(index, dot, moved);
+        self.add_place(dot, place, moved.is_none_or(|item| self.items.contains(item)))
+    }
+
+    /// Adds a place that the index has computed, and returns it for the delta. `exists` says whether the list
+    /// has its item.
+    fn add_place(&mut self, dot: Dot, place: Place, exists: bool) -> Places {
+        self.tree.0.iter_mut().for_each(|tree| tree.add(dot, &place, exists));
         let mut delta = Places::default();
         delta.add(dot, place.clone());
         self.places.add(dot, place);
@@ -359,8 +365,13 @@ impl<T: Clone + PartialEq> DotStore for List<T> {
             }
             ListOp::InsertAfter(neighbour, value) => {
                 // Fast path for typing: the neighbour is visible, so there is no tombstone to keep in place.
-                if let Some(index) = self.index_of(neighbour) {
-                    return Ok(self.insert(index + 1, value, change));
+                if let Some(tree) = &self.tree.0
+                    && let Some(previous) = tree.shown_place_of(neighbour.0)
+                {
+                    let dot = change.event();
+                    let place = tree.place_after(previous, dot);
+                    let places = self.add_place(dot, place, true);
+                    return Ok(Self::unindexed(self.items.insert(change.event(), value), places));
                 }
                 let index = self.after(neighbour)?;
                 let delta = self.insert(index, value, change);

@@ -171,11 +171,13 @@ impl<T> List<T> {
             None if range.is_empty() => return Ok(Vec::new()),
             None if range.len() == 1 => self.remove_op(range.start)?,
             Some(value) if is_keystroke => self.insert_op(range.start, value)?,
-            first => ListOp::Replace(Replacement {
-                next: self.id(range.start),
-                removed: self.tree.0.iter().flat_map(|tree| tree.items(range.clone())).collect(),
-                values: first.into_iter().chain(values).collect(),
-            }),
+            first => {
+                let mut removed = Dots::with_capacity(range.len());
+                self.tree.0.iter().for_each(|tree| removed.extend(tree.items(range.clone())));
+                let next = removed.first().copied().map(ItemId).or_else(|| self.id(range.start));
+                let values = first.into_iter().chain(values).collect();
+                ListOp::Replace(Replacement { next, removed, values })
+            }
         };
         Ok(alloc::vec![op])
     }

@@ -150,9 +150,14 @@ impl Tree {
     /// Looks up the run and the offset of the place with this dot.
     pub(super) fn find(&self, place: Dot) -> Option<Spot> {
         let key = RunKey::of(place);
-        let (first, &mark) = self.marks.range(..=key).next_back()?;
-        let offset = first.distance_to(key).filter(|offset| *offset < self.run(mark).len)?;
-        Some(Spot { mark, offset })
+        let within = |mark: Mark| {
+            let run = self.run(mark);
+            let offset = RunKey::of(run.place).distance_to(key).filter(|offset| *offset < run.len)?;
+            Some(Spot { mark, offset })
+        };
+        // Typing continues the run that was created last, so try that one before we search.
+        let earlier_runs = Mark::try_from(self.runs.len().checked_sub(1)?).ok()?;
+        within(FIRST + 3 * earlier_runs).or_else(|| within(*self.marks.range(..=key).next_back()?.1))
     }
 
     /// All places, in an order that does not depend on how they arrived.
@@ -181,8 +186,12 @@ impl Tree {
     }
 
     pub(super) fn index_of(&self, item: Dot) -> Option<usize> {
-        let spot = self.place_of(item)?;
-        self.order.offsets(spot.mark).contains(spot.offset).then(|| self.rank(spot))
+        self.shown_place_of(item).map(|spot| self.rank(spot))
+    }
+
+    /// The current place of an item, if the item is visible.
+    pub(super) fn shown_place_of(&self, item: Dot) -> Option<Spot> {
+        self.place_of(item).filter(|spot| self.order.offsets(spot.mark).contains(spot.offset))
     }
 
     /// The number of visible items before the place of `item`. This also works for a removed item, as long as
@@ -310,6 +319,17 @@ impl Tree {
     /// whatever others have concurrently inserted behind those items.
     pub(super) fn place_at(&self, index: usize, dot: Dot, moved: Option<Dot>) -> Place {
         let previous = index.checked_sub(1).and_then(|before| self.order.select(before));
+        self.place_in_gap(previous, index, dot, moved)
+    }
+
+    /// As [`place_at`](Self::place_at), for an insertion directly after the visible item at `previous`. This
+    /// saves the search for that item by its index.
+    pub(super) fn place_after(&self, previous: Spot, dot: Dot) -> Place {
+        self.place_in_gap(Some(previous), self.rank(previous) + 1, dot, None)
+    }
+
+    /// `previous` is the place of the visible item before `index`.
+    fn place_in_gap(&self, previous: Option<Spot>, index: usize, dot: Dot, moved: Option<Dot>) -> Place {
         let next = self.successor(previous, index);
         let parent = match (previous, next) {
             (_, Some(next)) => Some((self.dot(next), Side::Left)),
