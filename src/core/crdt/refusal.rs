@@ -33,6 +33,8 @@ pub enum Refusal {
     UnknownKey,
     /// The value to remove from an [`OrMap`](super::OrMap) or an [`LwwMap`](super::LwwMap) has a count. A concurrent increment would
     /// bring the count back, because it carries its author's total. A [`RecordMap`](super::RecordMap) removes counters for good.
+    ///
+    /// A count in a field that this program's `Document` lacks does not prevent a removal.
     RemovesCounter,
     /// The state lacks the previous change of this [`Replica`](super::Replica), which has therefore changed another state. Create a
     /// replica for each state, and a new one when you replace a state.

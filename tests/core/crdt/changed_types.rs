@@ -7,8 +7,8 @@ use std::fmt::Debug;
 use quorate::clock::Epoch;
 use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Message, Notice, STATE};
 use quorate::crdt::{
-    AddWinsSet, Crdt, Document, DotStore, Fields, GCounter, List, ListOp, LwwRegister, MaxRegister,
-    MinRegister, PnCounter, RecordMap, RecordMapOp, Replica, SetOp,
+    AddWinsSet, Crdt, Document, DotStore, Fields, GCounter, List, ListOp, LwwRegister, MapOp, MaxRegister,
+    MinRegister, OrMap, PnCounter, RecordMap, RecordMapOp, Refusal, Replica, SetOp,
 };
 use quorate::durable::{Image, Record, Recover, RecoverError};
 use quorate::id::NodeId;
@@ -222,4 +222,18 @@ fn the_check_does_not_grow_with_the_state() {
             [22, 59]
         );
     }
+}
+
+/// The program cannot reach the count any more, so a refusal would keep the record for ever.
+#[test]
+fn a_deleted_counter_field_does_not_block_a_removal() {
+    let post = [PostOp::Likes(101), PostOp::Title("a".into())].map(|op| MapOp::Update(1, op));
+    let mut posts = written::<OrMap<u8, Document<Post>>>(&post);
+    let mut bare = Crdt::<OrMap<u8, Document<BarePost>>>::from_saved(&posts.save().unwrap()).unwrap();
+    let mut me = Replica::new(NodeId(2), Epoch(2));
+    assert_eq!(posts.apply(&mut me, MapOp::Remove(1)), Err(Refusal::RemovesCounter));
+
+    let removal = bare.apply(&mut me, MapOp::Remove(1)).unwrap();
+    posts.join(&wire::decode(&encoded(&removal)).unwrap());
+    assert!(bare.get(&1).is_none() && posts.get(&1).is_none());
 }

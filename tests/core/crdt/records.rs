@@ -126,10 +126,6 @@ fn an_older_release_joins_groups_and_patches_the_same_bytes() {
             match draw(8) {
                 0 => {
                     let removal = older.apply(&mut old, OlderBoardOp::Cards(MapOp::Remove(key(&mut draw))));
-                    // The older release also finds a count in a field that it does not know.
-                    if removal == Err(Refusal::RemovesCounter) {
-                        continue;
-                    }
                     twin.join(&received(&removal.unwrap()));
                 }
                 1 => _ = here.join_patch(&received(&older.patch(here.seen()))).unwrap(),

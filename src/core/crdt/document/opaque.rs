@@ -122,7 +122,10 @@ impl DotStore for Opaque {
         // The answer decides which old epochs a replica drops when it merges a pruned state (see
         // `obsolete_epochs` in `sync/prune.rs`). A replica that knows the field's type and one that does not
         // must get the same answer, or they could diverge.
-        if matches!(join.search, Some(Part::Counter | Part::ReturningCounter))
+        //
+        // We do not answer a search for `Part::ReturningCounter`. The application may have deleted the field
+        // from its struct, and could then never remove the record.
+        if join.search == Some(Part::Counter)
             && other.0.entries.iter().any(|(_, (tag, _))| *tag == Tag::Total)
         {
             return self.clone_from(other);
