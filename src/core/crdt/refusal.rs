@@ -65,7 +65,7 @@ impl fmt::Display for Refusal {
             }
             Self::UnknownKey => "the map has no record with this key: drop the update, or insert the record",
             Self::RemovesCounter => {
-                "a concurrent increment would bring the removed count back: keep the counters in a RecordMap, or subtract the count"
+                "a concurrent increment would bring the removed count back: keep the counters in a RecordMap"
             }
             Self::OtherState => "the replica has changed another state: create a new Replica for each state",
         })

@@ -31,8 +31,10 @@ pub(super) use walk::DOCUMENT;
 pub(super) use walk::is_walk;
 
 /// Stands for any hash. A hand-written `Serialize` can give the values of one type different forms.
-#[cfg(feature = "serde")]
 const VARIES: Hash = [0; 4];
+
+/// Fits no hash. Two programs have written a field with different types, so each would misread some values.
+const CONFLICT: Hash = [0xff; 4];
 
 type Hash = [u8; 4];
 
@@ -93,14 +95,24 @@ impl Shape {
         })
     }
 
-    /// Adds the nodes of `newer`, whose hashes win.
-    pub(super) fn absorb(&mut self, newer: &Self) {
-        // For each `parent` in `newer`, the same one here.
+    /// Adds the shape that another program has recorded for values that we cannot read. We keep its values beside
+    /// those that we have, so neither hash may replace the other.
+    pub(super) fn absorb(&mut self, other: &Self) {
+        self.add_nodes(other, |ours, theirs| match (ours, theirs) {
+            _ if ours == theirs => ours,
+            (VARIES, _) | (_, VARIES) => VARIES,
+            _ => CONFLICT,
+        });
+    }
+
+    /// `resolve` gets our hash and that of `other`, and returns the one to keep.
+    fn add_nodes(&mut self, other: &Self, resolve: impl Fn(Hash, Hash) -> Hash) {
+        // For each `parent` in `other`, the same one here.
         let mut parents = Vec::new();
-        for node in &newer.nodes {
+        for node in &other.nodes {
             let parent = node.parent.checked_sub(1).map_or(0, |index| parents[index]);
             let index = self.index_of(Node { parent, ..*node });
-            self.nodes[index].hash = node.hash;
+            self.nodes[index].hash = resolve(self.nodes[index].hash, node.hash);
             parents.push(index + 1);
         }
     }

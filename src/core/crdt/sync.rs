@@ -93,6 +93,7 @@
 //! unsent changes takes effect exactly once, and removed entries do not reappear. Towards collected data, these changes count as
 //! new ones: an addition survives a removal whose tombstone is gone.
 //! A replica that knows that it is retired asks for changes in each interval. It learns that at its start, or with a member's next change.
+//! Until then, each push of a member also sends a digest to up to [`Config::fan_out`] such replicas.
 //!
 //! Its items in a [list](super::List) return to their place, even if the position beside them is collected: the replica moves them
 //! when it receives that collection. Until these moves arrive, the members may show the items at the end of the list. The moves win over

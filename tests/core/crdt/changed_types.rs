@@ -180,6 +180,21 @@ fn the_name_of_a_deleted_field_cannot_get_another_type() {
 }
 
 #[test]
+fn a_field_that_was_written_with_two_types_is_refused() {
+    let mut signed = Crdt::<Document<SignedPost>>::default();
+    let _ = signed.apply(&mut Replica::new(NodeId(2), Epoch(2)), SignedPostOp::Likes(1)).unwrap();
+    let saved = [written::<Document<Post>>(&[PostOp::Likes(101)]).save(), signed.save()];
+    let [mut bare, other] = saved.map(|it| Crdt::<Document<BarePost>>::from_saved(&it.unwrap()).unwrap());
+    bare.merge(&other).unwrap();
+
+    let saved = bare.save().unwrap();
+    let refusal = Some(DecodeError::ChangedType { field: "likes" });
+    assert_eq!(Crdt::<Document<SignedPost>>::from_saved(&saved).err(), refusal);
+    assert_eq!(Crdt::<Document<Post>>::from_saved(&saved).err(), refusal);
+    assert!(Crdt::<Document<BarePost>>::from_saved(&saved).is_ok());
+}
+
+#[test]
 fn a_store_without_a_check_gets_one_at_its_first_start() {
     let mut network = Network::<GCounter>::new(2, usize::MAX);
     network.change(0, 1);

@@ -183,8 +183,13 @@ fn a_crash_at_any_record_of_a_pruning_keeps_the_change() {
         network.peers[ABSENT].is_disk_hung = false;
         let is_reported = !reported_after_restart(&mut network).is_empty();
         assert!(is_reported || network.peers[ABSENT].machine.state().value() >= 100, "{records} records");
+        // An application that finds nothing missing dismisses the report, and the pruning may overtake that.
+        let is_early = is_reported && network.peers[ABSENT].machine.state().value() >= 100;
         pass_time(&mut network);
-        assert_eq!(reported_after_restart(&mut network), [1], "{records} records");
+        if is_early {
+            network.step(ABSENT, Input::Request(Request::Dismiss { id: ID, number: 1 }));
+        }
+        assert_eq!(reported_after_restart(&mut network), [1 + u64::from(is_early)], "{records} records");
     }
 }
 

@@ -54,7 +54,7 @@ impl Shape {
             return Ok(own);
         }
         let mut shape = self.clone();
-        shape.absorb(&own);
+        shape.add_nodes(&own, |_, own| own);
         Ok(shape)
     }
 

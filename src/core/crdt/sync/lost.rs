@@ -35,21 +35,21 @@ impl<S: DotStore> AntiEntropy<S> {
     /// Persists and reports the current state as lost. Returns false if all cells are in use. The caller must
     /// then leave the state as it is, until the application has dismissed one.
     pub(super) fn keep_lost(&mut self, cx: &mut impl Context<Self>) -> bool {
-        // After a crash between this record and the pruned state, we adopt the same pruning again.
+        // After a crash between this record and the pruned state, we adopt the same pruning again, and reuse the
+        // cell. The state gets a new number, because the application may be dismissing the earlier report, at
+        // which nothing was missing yet.
         let kept = self.lost().find(|(_, state)| state.seen() == self.state().seen());
-        let number = if let Some((number, _)) = kept {
-            number
-        } else {
-            let is_free = |cell: &u8| self.lost.states.values().all(|(used, _)| used != cell);
-            let Some(cell) = CELLS.into_iter().find(is_free) else { return false };
-            let number = self.lost.last.saturating_add(1);
-            let mut state = self.state().clone();
-            self.lost.last = number;
-            self.lost.states.insert(number, (cell, state.clone()));
-            state.history.add_check(&state.store, &self.state().foreign.0);
-            cx.persist(Record::Put { cell: CellId(cell), value: Cell::Lost { number, state } });
-            number
+        let kept = kept.map(|(number, _)| number).and_then(|number| self.lost.states.remove(&number));
+        let is_free = |cell: &u8| self.lost.states.values().all(|(used, _)| used != cell);
+        let Some(cell) = kept.map(|(cell, _)| cell).or_else(|| CELLS.into_iter().find(is_free)) else {
+            return false;
         };
+        let number = self.lost.last.saturating_add(1);
+        let mut state = self.state().clone();
+        self.lost.last = number;
+        self.lost.states.insert(number, (cell, state.clone()));
+        state.history.add_check(&state.store, &self.state().foreign.0);
+        cx.persist(Record::Put { cell: CellId(cell), value: Cell::Lost { number, state } });
         cx.notify(Notice::Outdated { state: self.state().clone(), number });
         true
     }

@@ -359,8 +359,8 @@ impl Cluster {
         let reported = if self.hazards.may_drop_changes() { *reported } else { 0 };
         assert_eq!(shown & !changes_of(copy) & !reported, 0, "a crash loses changes without a report");
         let repeated = &self.applications[node].undismissed;
-        let is_repeated = |(number, changes)| repeated.get(number) == Some(changes);
-        assert!(undismissed.iter().all(is_repeated), "a crash loses a reported state");
+        let is_repeated = |changes| repeated.values().any(|it| it == changes);
+        assert!(undismissed.values().all(is_repeated), "a crash loses a reported state");
         let found = &self.applications[node].promised;
         let has_decisions = promised.decisions.iter().all(|(of, it)| found.decisions.get(of) >= Some(it));
         let has_prunings = promised.generations.iter().all(|(of, it)| found.generations.get(of) >= Some(it));
@@ -449,6 +449,8 @@ impl Cluster {
                     application.acknowledged |= id.0;
                 }
                 Notice::Outdated { state, number } if self.hazards.may_drop_changes() => {
+                    // A second report of a state replaces the first.
+                    application.undismissed.retain(|_, changes| *changes != changes_of(&state));
                     application.undismissed.insert(number, changes_of(&state));
                     assert_eq!(state, application.copy);
                     application.outdated = changes_of(&state);
