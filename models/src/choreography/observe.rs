@@ -58,9 +58,11 @@ fn has_promises(spec: &ChoreographySpec, seen: &Observed<'_>, past: &SagaHistory
         let has_acted = has_reported_end || !own.intersection(past.called_to_do).is_empty();
         return !has_acted || past.saga.saga < seen.after.forgotten_below(past.saga.initiator);
     };
+    // If the application has acknowledged an end whose notice was lost, the history does not know which end it was.
+    let has_end = seen.after.end(past.saga).is_some_and(|end| past.end.is_none_or(|told| told == end));
     saga.facts.done.is_superset(own.intersection(past.durably_done))
         && saga.facts.without_effect.is_superset(own.intersection(past.durably_without_effect))
-        && (!has_reported_end || seen.after.end(past.saga) == past.end)
+        && (!has_reported_end || has_end)
 }
 
 /// Checks the initiator's deadline timer. It is set only when the saga begins or the node starts, and must be
