@@ -28,7 +28,7 @@ fn damage_is_reported_although_the_leader_is_lost() {
     bench.deliver_only(|_, to, message| to != ALICE || !is_decision(message));
     let tx = *bench.outcomes_at(BOB).keys().next().expect("Bob has committed");
     bench.request(ALICE, Either::Right(participant::Request::Resolve { tx, outcome: Outcome::Abort }));
-    // The followers store the end of the transaction, but the leader crashes before it hears of that.
+    // The followers store the end of the transaction, but the leader crashes before it learns that.
     bench.deliver_only(|from, to, _| to != LEADER || from == ALICE);
     bench.network.clear();
     bench.crash(LEADER);
