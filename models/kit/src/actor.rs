@@ -211,7 +211,7 @@ impl<M: Explorable> MachineActor<M> {
                     }
                 }
                 Output::Notify(notice) if (self.is_retained)(&notice) => {
-                    state.retain(notice, self.notice_copies)
+                    state.retain(notice, self.notice_copies);
                 }
                 Output::Notify(_) => {}
                 Output::Load { log, from, upto } => state.read(log, from..=upto),

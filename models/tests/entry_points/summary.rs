@@ -69,7 +69,7 @@ fn a_timer_that_may_not_expire_counts_as_withheld() {
             &RunOptions::default(),
             &Progress::default(),
         )
-        .assert_holds()
+        .assert_holds();
     };
     let Some(output) = printed(check) else { return };
     assert!(output.contains("bounds that withheld actions: can_expire, "), "{output}");

@@ -152,7 +152,7 @@ fn compatible_changes_work_in_both_directions() {
     assert_eq!(misread::<LwwRegister<u32>, LwwRegister<u64>>(&[u32::MAX]), None);
     // The reader meets the variants in another order than the writer did.
     let hashed: HashMap<u8, _> = (0..).zip([None, Some(State::Open), Some(State::Done)]).collect();
-    let saved = written::<LwwRegister<_>>(&[hashed.clone()]).save().unwrap();
+    let saved = written::<LwwRegister<_>>(std::slice::from_ref(&hashed)).save().unwrap();
     assert_eq!(Crdt::<LwwRegister<_>>::from_saved(&saved).unwrap().value(), Some(&hashed));
 }
 

@@ -364,7 +364,7 @@ impl<S: Spec> AnyRules for Rules<S> {
         withheld: &mut Withheld,
     ) {
         self.for_each_new_successor(world.typed(), is_known, withheld, &mut |next| {
-            successors.push(next.map(AnyWorld::new))
+            successors.push(next.map(AnyWorld::new));
         });
     }
 

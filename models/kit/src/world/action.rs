@@ -72,7 +72,7 @@ impl<M: Permute + Clone, T, R: Permute> Permute for Action<M, T, R> {
     fn permute(&mut self, by: &Permutation<'_>) {
         match self {
             Self::Deliver(envelope, _) | Self::Duplicate(envelope, _) | Self::Drop(envelope) => {
-                envelope.permute(by)
+                envelope.permute(by);
             }
             Self::Request(node, request, _) => {
                 node.permute(by);

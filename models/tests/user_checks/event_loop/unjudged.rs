@@ -169,7 +169,7 @@ fn one_impure_step_is_noticed_far_from_the_start() {
             cx.send(PEER, Letter::Plain(0));
         }
         Input::Message { .. } if puppet.count == 50 => {
-            puppet.recovered = CALLS.fetch_add(1, Ordering::Relaxed) % 2
+            puppet.recovered = CALLS.fetch_add(1, Ordering::Relaxed) % 2;
         }
         Input::Message { .. } => puppet.count += 1,
         _ => {}
