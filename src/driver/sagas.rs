@@ -40,7 +40,7 @@
 //!
 //! # Duties of your functions
 //! - **Deduplicate by [`Step::call_key`].** A function is called again after a failure, a timeout or a crash.
-//! - **A compensation that receives no result must make the other system reject [`Step::idempotency_key`]
+//! - **A compensation that receives no result must make the other system reject [`Step::step_key`]
 //!   from then on.** The step's request may still be in flight, or running on a deposed leader, and could
 //!   take effect after the compensation. Within one process, no two calls for a key overlap.
 //!

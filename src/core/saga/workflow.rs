@@ -7,7 +7,7 @@
 //! # Promises
 //! - **A result is durable with its outcome**, in one record, and never changes.
 //! - **A skipped step has no result.** A signal that has arrived early is discarded in the record that skips its step.
-//! - **A key names one saga** until [`Config::retention`] after its end. [Idempotency keys](Call::idempotency_key) never repeat.
+//! - **A key names one saga** until [`Config::retention`] after its end. [Call keys](Call::call_key) never repeat.
 //! - **One call at a time for each step.** A compensation waits for the answer to the step, and receives its result.
 //! - **Steps take turns**, each within its own limits: see [`Config::max_calls`]. Waiting for a turn costs no attempt.
 //! - **A saga can be compensated until its pivot is called.** A saga that continues the work of another system may have called its

@@ -108,11 +108,12 @@ impl<I: Value> Step<I> {
         Ok(Self { input, invocation })
     }
 
-    /// Pass this to the system that has the effect, which deduplicates by it. It is the same for all calls of this step. Its
+    /// The idempotency key: pass it to the system that has the effect. It is the same for all calls of this step. Its
     /// compensation has another one, so a refund is not taken for a repetition of the charge. It has at most 42 characters.
     ///
-    /// For a step it equals the [idempotency key](Self::idempotency_key). Switch a compensation from that key to this one only
-    /// with a new [version](super::Saga::version): a compensation that is repeated under another key takes effect twice.
+    /// Switch a compensation from [`step_key`](Self::step_key) to this key only with a new [version](super::Saga::version): a
+    /// compensation that is repeated under another key takes effect twice.
+    #[doc(alias = "idempotency_key")]
     #[must_use]
     pub fn call_key(&self) -> String {
         self.invocation.call.call_key()
@@ -122,9 +123,12 @@ impl<I: Value> Step<I> {
     /// look up the step's request at the other system, or to have that request rejected if it arrives later.
     /// No other step has this key: not in another store, and not when the saga's key is used again. It has at
     /// most 40 characters.
+    ///
+    /// Never send it as the idempotency key of a compensation: the other system would drop a refund as a
+    /// duplicate of the charge.
     #[must_use]
-    pub fn idempotency_key(&self) -> String {
-        self.invocation.call.idempotency_key()
+    pub fn step_key(&self) -> String {
+        self.invocation.call.step_key()
     }
 
     /// The key under which the saga was started.

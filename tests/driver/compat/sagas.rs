@@ -73,7 +73,7 @@ struct Systems {
 
 impl Systems {
     fn record(&self, step: &Step<Order>, action: &str) {
-        self.calls.lock().unwrap().insert((format!("{}: {action}", step.key()), step.idempotency_key()));
+        self.calls.lock().unwrap().insert((format!("{}: {action}", step.key()), step.step_key()));
     }
 
     fn calls(&self) -> Calls {

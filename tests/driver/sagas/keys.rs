@@ -32,13 +32,13 @@ fn a_provider_that_deduplicates_carries_out_the_refund() {
     let bookings = Arc::new(Mutex::new(HashMap::new()));
     let (charges, refunds) = (Arc::clone(&bookings), Arc::clone(&bookings));
     let charge = move |step: Step<i32>| {
-        assert_eq!(step.call_key(), step.idempotency_key());
+        assert_eq!(step.call_key(), step.step_key());
         charges.lock().unwrap().entry(step.call_key()).or_insert(-step.input);
         Ok(())
     };
     let refund = move |step: Step<i32>, _: Option<()>| {
         let mut refunds = refunds.lock().unwrap();
-        let charged = refunds[&step.idempotency_key()];
+        let charged = refunds[&step.step_key()];
         refunds.entry(step.call_key()).or_insert(-charged);
         // The first answer is lost, so the refund is repeated.
         if step.call_number() == 2 { Err("no answer".into()) } else { Ok(()) }

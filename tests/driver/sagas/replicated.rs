@@ -13,7 +13,7 @@ fn a_new_leader_continues_with_the_same_keys_and_results() {
     let (log, (open, wait)) = (Log::default(), gate());
     let logged = log.clone();
     let charge = move |step: Step<u32>| {
-        logged.add(format!("{} {}", step.idempotency_key(), step.result::<u32>("reserve")?));
+        logged.add(format!("{} {}", step.step_key(), step.result::<u32>("reserve")?));
         if step.call_number() == 1 {
             wait();
         }

@@ -172,7 +172,7 @@ impl Shop {
     fn undo(&mut self, call: &Call) -> Returned {
         let key = &*call.saga.key;
         let result = call.saga.step(call.step).unwrap().result.as_deref();
-        let id = result.map_or_else(|| call.idempotency_key().into_bytes(), Vec::from);
+        let id = result.map_or_else(|| call.step_key().into_bytes(), Vec::from);
         let booking = self.bookings.get_mut(&(key.to_owned(), "reserve".to_owned()));
         if let Some(booking) = booking.filter(|booking| booking.id.as_bytes() == id)
             && *booking.undone_by.get_or_insert_with(|| call.call_key()) != call.call_key()

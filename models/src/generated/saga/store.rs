@@ -407,7 +407,7 @@ impl Store {
         }
         // A step that an operator has recorded as done may never have been called.
         if let Some(key) = self.call_keys.get(&(call.saga.id, call.step, Action::Do)) {
-            assert_eq!(call.idempotency_key(), *key);
+            assert_eq!(call.step_key(), *key);
         }
     }
 

@@ -181,7 +181,7 @@ impl History {
         for output in seen.outputs {
             match output {
                 Output::Notify(Notice::Call(call)) => {
-                    let has_own_key = call.call_key() != call.idempotency_key();
+                    let has_own_key = call.call_key() != call.step_key();
                     ensure(has_own_key == (call.action == Action::Undo), OWN_KEY)?;
                     self.on_call(spec, call)?;
                 }

@@ -309,16 +309,16 @@ pub struct Call {
 }
 
 impl Call {
-    /// The same for all calls of this step and of its compensation, and for no other step of any saga. It has at most 40
-    /// characters: digits, `a` to `f`, and `-`.
+    /// The [call key](Self::call_key) of the step, also during its compensation. Never send it as the idempotency key of a
+    /// compensation. It has at most 40 characters: digits, `a` to `f`, and `-`.
     #[must_use]
-    pub fn idempotency_key(&self) -> String {
+    pub fn step_key(&self) -> String {
         self.saga.call_key(self.step, Action::Do)
     }
 
-    /// The key by which the called system deduplicates. For a step it equals the [idempotency key](Self::idempotency_key). A
-    /// compensation has another one, or that system would take it for a repetition of the step. It has at most 42 characters, of the
-    /// same alphabet.
+    /// The idempotency key, by which the called system deduplicates. It is the same for all calls of this step, and no other
+    /// step of any saga has it. A compensation has another one, or that system would take it for a repetition of the step. It
+    /// has at most 42 characters, of the same alphabet as the [step's key](Self::step_key).
     #[must_use]
     pub fn call_key(&self) -> String {
         self.saga.call_key(self.step, self.action)

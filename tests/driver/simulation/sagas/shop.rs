@@ -149,7 +149,7 @@ impl Shop {
 
     async fn run(self, name: &'static str, step: Step<Token>) -> Result<Receipt, Failure> {
         let _call = self.begin(name, &step);
-        assert_eq!(step.call_key(), step.idempotency_key());
+        assert_eq!(step.call_key(), step.step_key());
         let earlier_steps = match name {
             CHARGE => &[RESERVE, INSURE][..],
             SHIP => &[CHARGE],
@@ -184,7 +184,7 @@ impl Shop {
         receipt: Option<Receipt>,
     ) -> Result<(), Failure> {
         let _call = self.begin(name, &step);
-        assert_ne!(step.call_key(), step.idempotency_key());
+        assert_ne!(step.call_key(), step.step_key());
         self.edit(step.key(), name, |booking| match receipt {
             Some(receipt) => booking.observe(receipt),
             None => {
@@ -200,7 +200,7 @@ impl Shop {
 
     fn begin(&self, name: &'static str, step: &Step<Token>) -> Call<'_> {
         let host = self.sim.host();
-        let key = step.idempotency_key();
+        let key = step.step_key();
         self.check_call_key(name, step);
         self.sim.note(format_args!("call {} of {name} for {}", step.call_number(), step.key()));
         self.edit(step.key(), name, |booking| {
@@ -215,8 +215,7 @@ impl Shop {
     /// A real service deduplicates by the call key alone. So each effect needs one of its own, which never changes.
     fn check_call_key(&self, name: &'static str, step: &Step<Token>) {
         let key = step.call_key();
-        let effect =
-            Effect { order: step.key().to_owned(), step: name, is_undo: key != step.idempotency_key() };
+        let effect = Effect { order: step.key().to_owned(), step: name, is_undo: key != step.step_key() };
         let mut call_keys = self.call_keys.lock().unwrap_or_else(PoisonError::into_inner);
         for (other, its_key) in call_keys.iter() {
             assert_eq!(

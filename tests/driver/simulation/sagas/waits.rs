@@ -78,7 +78,7 @@ fn deadlines_compensate_continue_or_need_an_operator() {
 #[test]
 fn idempotency_keys_never_repeat() {
     scripted(|sim| {
-        let saga = Saga::new("s").blocking_pivot("a", |step: Step<()>| Ok(step.idempotency_key()));
+        let saga = Saga::new("s").blocking_pivot("a", |step: Step<()>| Ok(step.step_key()));
         let mut keys = BTreeSet::new();
         for directory in ["/one", "/other", "/one", "/other"] {
             let mut setup = Setup::new().with(&saga);
