@@ -14,7 +14,7 @@
 //!   pivot there: give it no deadline, and do not cancel it.
 //! - **An unknown outcome is never "not done".** A step that has failed or was interrupted is compensated, or stuck.
 //! - **Restarts during a step have a limit**, [`Config::max_restarts`]. Each call is recorded before it leaves, so only steps that
-//!   were running are counted.
+//!   were running are counted. Each such restart also uses up an attempt.
 //! - **A step may poll without a limit**: see [`Returned::NotYet`] and [`Command::wake`].
 //! - **A signal or its deadline wins, never both.** Sleeps and deadlines are recorded as wall-clock times, and survive restarts.
 //! - **The end of a saga that was given up names its remaining effects.**

@@ -329,7 +329,7 @@ impl Saga {
                 (None, Work::Signal(_)) => step.is_refused = true,
                 _ => self.pass(at),
             }
-        } else if seen.failures >= max_attempts || seen.restarts >= max_restarts {
+        } else if seen.failures + seen.restarts >= max_attempts || seen.restarts >= max_restarts {
             self.fail(at, Cause::Exhausted(step_id(at)));
         } else {
             return false;
@@ -444,6 +444,15 @@ impl Saga {
         step.seen.running = None;
         step.seen.may_have_effect = true;
         step.seen.failures += u16::from(step.defined.is_at_most_once && self.cause.is_none());
+    }
+
+    /// A call has outlasted a graceful stop. No step with one attempt is called again.
+    pub(super) fn outlast_stop(&mut self, at: usize) {
+        self.withdraw(at);
+        let step = &mut self.steps[at];
+        if step.defined.policy.max_attempts == 1 && self.cause.is_none() {
+            step.seen.failures = 1;
+        }
     }
 
     const fn pause(&mut self) {

@@ -373,7 +373,7 @@ impl Store {
             run.calls.sort_by_key(|open| open.call.step);
             for OpenCall { call, .. } in run.calls.drain(..) {
                 let saga = self.sagas.get_mut(&call.saga.id).unwrap();
-                saga.withdraw(call.step.0.into());
+                saga.outlast_stop(call.step.0.into());
                 saga.settle(rules);
             }
         }

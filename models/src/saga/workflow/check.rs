@@ -38,7 +38,6 @@ const KEY: &str = "a";
 #[must_use = "call `assert_holds`"]
 pub struct PlanCheck {
     spec: PlanSpec,
-    max_attempts: u16,
     max_crashes: u64,
     search: UserSearch,
 }
@@ -74,8 +73,8 @@ impl PlanCheck {
             expect: [true, false, false],
             ..WorkflowSpec::default()
         };
-        let spec = PlanSpec { workflow, invariants: Vec::new() };
-        Self { spec, max_attempts: 1, max_crashes: 1, search: UserSearch::DEFAULT }
+        let spec = PlanSpec { workflow, invariants: Vec::new(), max_attempts: 1 };
+        Self { spec, max_crashes: 1, search: UserSearch::DEFAULT }
     }
 
     /// Adds an invariant. It must hold after each step of the engine, and after each recovery.
@@ -100,9 +99,10 @@ impl PlanCheck {
         self
     }
 
-    /// Lowers the attempts of each step and each compensation to this number: 1 by default. A crash repeats a call all the same.
+    /// Lowers the attempts of each step and each compensation to this number: 1 by default. A crash repeats a call all the same,
+    /// if the step's own policy has an attempt left.
     pub const fn max_attempts(mut self, attempts: u16) -> Self {
-        self.max_attempts = attempts;
+        self.spec.max_attempts = attempts;
         self
     }
 
@@ -132,12 +132,10 @@ impl PlanCheck {
     #[track_caller]
     #[inline] // Only a crate that calls this function compiles the checker for its spec.
     pub fn assert_holds(self) {
-        let Self { mut spec, max_attempts, max_crashes, search } = self;
-        assert!(max_attempts > 0, "max_attempts is 0, but must be at least 1");
+        let Self { mut spec, max_crashes, search } = self;
+        assert!(spec.max_attempts > 0, "max_attempts is 0, but must be at least 1");
         for PlanStep { policy, rate, .. } in &mut spec.workflow.steps {
             *rate = None;
-            policy.max_attempts = policy.max_attempts.min(max_attempts);
-            policy.max_undo_attempts = policy.max_undo_attempts.min(max_attempts);
             policy.backoff = Duration::ZERO;
             policy.max_backoff = PAUSE;
         }

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate::durable::{IDENTITY, JOURNAL, Record, RecoverError};
+use quorate::durable::{IDENTITY, JOURNAL, Record, Recover, RecoverError};
 use quorate::id::NodeId;
 use quorate::saga::workflow::{
-    Command, Engine, Entry, Event, Notice, Request, Returned, StepState, WallTime, Work, Workflow,
+    Command, Engine, Entry, Event, Notice, PlanStep, Request, Returned, StepState, WallTime, Work, Workflow,
 };
 use quorate::saga::{Action, Canonicalized, Event as Progress, StepId, StepSet};
 use quorate_check::node::{ImageOf, Node};
@@ -26,6 +26,8 @@ use crate::waivers;
 pub(super) struct PlanSpec {
     pub(super) workflow: WorkflowSpec,
     pub(super) invariants: Vec<Invariant>,
+    /// The most failures of a step or a compensation. `workflow` has the plan's own limits.
+    pub(super) max_attempts: u16,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -42,8 +44,21 @@ impl Spec for PlanSpec {
         1
     }
 
+    /// Lowers the attempts to `max_attempts`. An interrupted call uses up an attempt, so with only one the
+    /// search would never see a call repeated. Policies may change at a restart, so we then deploy one more
+    /// attempt for each interrupted call.
     fn recover(&self, node: NodeId, disk: &ImageOf<Self>, applied: u64) -> Result<Engine, RecoverError> {
-        self.workflow.recover(node, disk, applied)
+        let stored = self.workflow.recover(node, disk, applied)?;
+        let mut steps = self.workflow.steps.clone();
+        for (id, PlanStep { policy, .. }) in (0..).map(StepId).zip(&mut steps) {
+            let limit = |action| {
+                let interrupted = stored.sagas().map(|saga| interruptions(saga, id, action));
+                interrupted.fold(self.max_attempts, u16::saturating_add)
+            };
+            policy.max_attempts = policy.max_attempts.min(limit(Action::Do));
+            policy.max_undo_attempts = policy.max_undo_attempts.min(limit(Action::Undo));
+        }
+        Engine::recover(self.workflow.member(&steps)?, disk, applied)
     }
 
     fn check_durable_state(&self, engine: &Engine, disk: &ImageOf<Self>) -> Result<(), &'static str> {
@@ -224,6 +239,13 @@ impl PlanSpec {
             other => format!("{other:?}"),
         }
     }
+}
+
+/// How many calls of `step` for this `action` crashes have interrupted, in a `saga` that was just recovered.
+fn interruptions(saga: &Workflow, step: StepId, action: Action) -> u16 {
+    let is_current = saga.progress.cause.is_some() == (action == Action::Undo);
+    let state = saga.step(step).filter(|_| is_current);
+    state.map_or(0, |state| state.restarts + u16::from(state.running == Some(action)))
 }
 
 /// The steps whose compensation has succeeded or is stuck. Without an operator they are never called again, and neither is a step

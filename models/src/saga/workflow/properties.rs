@@ -11,7 +11,7 @@ use quorate::saga::workflow::{
     Call, Command, Engine, Notice, PlanStep, Remedy, Request, Returned, Status, StepState, WallTime, Work,
     Workflow,
 };
-use quorate::saga::{Action, Cause, Kind, SagaId, StepId};
+use quorate::saga::{Action, Cause, Kind, Policy, SagaId, StepId};
 
 use super::polling::{FREE_PAUSE, HARMLESS_WAKE, PAUSE_ENDS, Polls, woken_step};
 use super::{STALE, WorkflowSpec};
@@ -26,6 +26,7 @@ const REVERSE_ORDER: &str = "a step is compensated after those that depend on it
 /// undo. A saga that was given up lists every step that may still have an effect.
 const TRUE_END: &str = "the end of a workflow names every effect that may remain";
 const RESTART_LIMIT: &str = "a step is not called again after max_restarts";
+const ATTEMPT_LIMIT: &str = "a call that a crash interrupts uses up an attempt";
 /// A step never has more restarts than calls. And two *suspects*, steps with so many restarts that they may
 /// be crashing the process, are not called concurrently, unless `PROBATION` has passed.
 const FAIR_RESTARTS: &str = "only running steps count restarts, and suspects run one at a time";
@@ -52,13 +53,14 @@ const CANCELLABLE: &str = "a saga can be cancelled exactly until its pivot is ca
 /// from starting.
 const PROBATION: Duration = Duration::from_secs(10);
 
-pub(super) const ALL: [&str; 25] = [
+pub(super) const ALL: [&str; 26] = [
     RESULT_STAYS,
     RESULT_REACHES,
     ONE_CALL,
     REVERSE_ORDER,
     TRUE_END,
     RESTART_LIMIT,
+    ATTEMPT_LIMIT,
     FAIR_RESTARTS,
     ONE_SAGA,
     FRESH_IDS,
@@ -346,6 +348,8 @@ impl History {
             past.may_have_effect = true;
         }
         ensure(past.crashes < spec.max_restarts, RESTART_LIMIT)?;
+        let Policy { max_attempts, max_undo_attempts, .. } = defined.policy;
+        ensure(past.crashes < if past.is_undoing { max_undo_attempts } else { max_attempts }, ATTEMPT_LIMIT)?;
         self.open.push(OpenCall {
             saga: saga.id,
             step: *step,

@@ -25,7 +25,7 @@ use quorate_check::world::{Action, ActionOf, Limits, World};
 use super::polling::PAUSE;
 use super::properties::OpenCall;
 use super::worlds::Line::{Cancel, Start, Wake};
-use super::worlds::{PIVOT, UNDOABLE, chain, crashes};
+use super::worlds::{PIVOT, UNDOABLE, chain, crashes, with_failures};
 use super::{History, NAME, WorkflowSpec};
 use crate::waivers;
 
@@ -74,11 +74,12 @@ waivers::without_symmetry!(Application);
 /// Liveness: a retry behind a rate limit, and then a sleep. The saga can finish only if the engine sets an
 /// alarm for each.
 pub(super) fn settles(level: Level) -> (SchedulingSpec, Limits) {
-    let mut workflow =
-        chain(&[UNDOABLE, (Compensatable, Work::Sleep(MINUTE)), PIVOT], &[Start("a", 0), Cancel]);
+    let mut workflow = with_failures(chain(
+        &[UNDOABLE, (Compensatable, Work::Sleep(MINUTE)), PIVOT],
+        &[Start("a", 0), Cancel],
+    ));
     workflow.steps[0].policy.max_attempts = 2;
     workflow.steps[0].rate = Some(CallRate::new(1, MINUTE));
-    workflow.failures = true;
     (
         SchedulingSpec { workflow, max_minutes: 8, saves_time: true, ..SchedulingSpec::default() },
         crashes(by_level(level, 0, 1, 2)),
@@ -119,10 +120,9 @@ pub(super) fn lanes(level: Level) -> (SchedulingSpec, Limits) {
 /// A step and its compensation may each answer "not yet" or fail, while a wake and a cancellation arrive at
 /// any time.
 pub(super) fn polling(level: Level) -> (SchedulingSpec, Limits) {
-    let mut workflow = chain(&[UNDOABLE], &[Start("a", 0), Cancel, Wake(0)]);
+    let mut workflow = with_failures(chain(&[UNDOABLE], &[Start("a", 0), Cancel, Wake(0)]));
     workflow.steps[0].policy.max_attempts = 2;
     workflow.steps[0].policy.backoff = PAUSE;
-    workflow.failures = true;
     workflow.expect = [true, true, false];
     (
         SchedulingSpec { workflow, max_minutes: 1, ..SchedulingSpec::default() },
@@ -130,8 +130,8 @@ pub(super) fn polling(level: Level) -> (SchedulingSpec, Limits) {
     )
 }
 
-/// A crash may keep only some of the events that record a pause. The pivot has a single attempt, so it would
-/// get stuck if that left a failed attempt behind. The step after it runs at most once, and must not be
+/// A crash may keep only some of the events that record a pause. That must not leave a failed attempt of the
+/// pivot behind. The step after it runs at most once, and must not be
 /// called again after answering "not yet".
 pub(super) fn torn_pause(level: Level) -> (SchedulingSpec, Limits) {
     let mut workflow = chain(&[PIVOT, (Retriable, Work::Call)], &[Start("a", 0), Wake(0), Wake(1)]);

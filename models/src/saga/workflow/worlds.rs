@@ -71,19 +71,28 @@ pub(super) enum Line {
 
 use Line::{Cancel, Resolve, Signal, Start, Wake};
 
-/// A model whose steps run one after another, each with one attempt and no backoff. All commands of `script`
-/// except `Start` address the saga with the key `a`.
+/// A model whose steps run one after another, with no backoff, and with more attempts than crashes can use up.
+/// All commands of `script` except `Start` address the saga with the key `a`.
 pub(super) fn chain(steps: &[(Kind, Work)], script: &[Line]) -> WorkflowSpec {
     let steps = (0_u8..).zip(steps).map(|(at, (kind, work))| {
         let after = at.checked_sub(1).map(StepId).into_iter().collect();
         let mut step = PlanStep::new(&at.to_string(), *kind, *work, after);
         (step.policy.max_attempts, step.policy.max_undo_attempts, step.policy.backoff) =
-            (1, 1, Duration::ZERO);
+            (5, 5, Duration::ZERO);
         step
     });
     let script = (0..).map(RequestId).zip(script).map(|(id, line)| command(id, line.clone()));
     let (steps, script) = (steps.collect(), script.collect());
     WorkflowSpec { steps, script, max_restarts: 4, max_calls: 2, ..WorkflowSpec::default() }
+}
+
+/// Lets calls fail. To keep the world small, each step and each compensation then has one attempt.
+pub(super) fn with_failures(mut spec: WorkflowSpec) -> WorkflowSpec {
+    for step in &mut spec.steps {
+        step.policy.max_attempts = 1;
+        step.policy.max_undo_attempts = 1;
+    }
+    WorkflowSpec { failures: true, ..spec }
 }
 
 pub(super) fn command(id: RequestId, line: Line) -> Command {
@@ -119,21 +128,19 @@ pub(super) const UNDOABLE: (Kind, Work) = (Compensatable, Work::Call);
 pub(super) const PIVOT: (Kind, Work) = (Pivot, Work::Call);
 
 /// Checks that a result, once reported, survives crashes and reaches later steps and the compensation, and
-/// that an answer from before a restart is ignored.
+/// that an answer from before a restart is ignored. A crash repeats the first step, which has two attempts,
+/// but not the pivot.
 pub(crate) fn results(level: Level) -> (WorkflowSpec, Limits) {
-    let mut spec = chain(&[UNDOABLE, PIVOT], &[Start("a", 0), Cancel]);
+    let mut spec = with_failures(chain(&[UNDOABLE, PIVOT], &[Start("a", 0), Cancel]));
     spec.steps.iter_mut().take(1).for_each(|step| step.policy.max_attempts = 2);
     let expect = [true, true, false];
-    (
-        WorkflowSpec { failures: true, refusals: true, stale_answers: true, expect, ..spec },
-        crashes(by_level(level, 1, 2, 3)),
-    )
+    (WorkflowSpec { refusals: true, stale_answers: true, expect, ..spec }, crashes(by_level(level, 1, 2, 3)))
 }
 
 /// Runs the engine with the real `CallTable`. The step has two attempts, so a retry can meet a function that
 /// has timed out but is still running.
 fn functions(level: Level) -> (FunctionsSpec, Limits) {
-    let mut spec = chain(&[UNDOABLE], &[Start("a", 0)]);
+    let mut spec = with_failures(chain(&[UNDOABLE], &[Start("a", 0)]));
     spec.steps.iter_mut().for_each(|step| step.policy.max_attempts = 2);
     (FunctionsSpec(spec), crashes(by_level(level, 1, 2, 3)))
 }
@@ -187,7 +194,7 @@ fn giving_up(level: Level) -> (WorkflowSpec, Limits) {
     let script =
         [Start("a", 0), Resolve(0, Remedy::GiveUp), Resolve(1, Remedy::GiveUp), Resolve(2, Remedy::GiveUp)];
     let spec = chain(&[UNDOABLE, PIVOT, (Retriable, Work::Call)], &script);
-    (WorkflowSpec { failures: true, expect: [true; 3], ..spec }, crashes(by_level(level, 0, 1, 2)))
+    (WorkflowSpec { expect: [true; 3], ..with_failures(spec) }, crashes(by_level(level, 0, 1, 2)))
 }
 
 /// A restart deploys a plan with the same name, version and shape, but a renamed step. The saga must pause
@@ -222,11 +229,11 @@ fn drain(level: Level) -> (WorkflowSpec, Limits) {
 /// The policy allows a second attempt, but the step is marked at-most-once. Neither a failure, a crash nor a
 /// drain that times out may lead to a second call.
 fn at_most_once(level: Level) -> (WorkflowSpec, Limits) {
-    let mut spec = chain(&[UNDOABLE], &[Start("a", 0)]);
+    let mut spec = with_failures(chain(&[UNDOABLE], &[Start("a", 0)]));
     spec.steps[0].is_at_most_once = true;
     spec.steps[0].policy.max_attempts = 2;
     spec.script.push(Command::DrainWithin(Duration::ZERO));
-    (WorkflowSpec { failures: true, expect: [true, true, false], ..spec }, crashes(by_level(level, 1, 2, 3)))
+    (WorkflowSpec { expect: [true, true, false], ..spec }, crashes(by_level(level, 1, 2, 3)))
 }
 
 /// Combines failures, refusals, a deadline, a signal and an operator. The log keeps its events, so recovery
@@ -238,11 +245,10 @@ fn general(level: Level) -> (WorkflowSpec, Limits) {
         deadline: Some(TICK),
         max_time: 1,
         max_restarts: 1,
-        failures: true,
         refusals: true,
         long_log: true,
         expect: [true; 3],
-        ..chain(&steps, &script)
+        ..with_failures(chain(&steps, &script))
     };
     (spec, crashes(by_level(level, 1, 1, 2)))
 }

@@ -48,7 +48,6 @@ pub(super) fn world(level: Level) -> (WrongClockSpec, Limits) {
     let sleep = Work::Sleep(Duration::from_nanos(SLEEP_UNITS * UNIT_NS));
     let mut spec = chain(&[(Compensatable, sleep), UNDOABLE], &[Line::Start("a", 0)]);
     spec.steps[1].after.clear();
-    spec.steps[1].policy.max_attempts = 2;
     spec.steps[1].policy.backoff = Duration::from_secs(1);
     (WrongClockSpec(spec), crashes(by_level(level, 1, 2, 3)))
 }

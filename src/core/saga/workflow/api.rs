@@ -109,7 +109,7 @@ pub enum Command {
     /// Prepares a graceful stop: until its restart, the engine makes no further call. [`Notice::Drained`] follows.
     Drain,
     /// As [`Drain`](Self::Drain), with a time limit. Calls that outlast it have an unknown outcome, and are repeated after the
-    /// restart. They count neither as attempts nor as restarts.
+    /// restart. They count neither as attempts nor as restarts, except in a step that has only one attempt.
     DrainWithin(Duration),
     /// As [`Start`](Self::Start), for a plan that has steps with [`items`](super::PlanStep::items).
     StartWithItems {

@@ -153,9 +153,10 @@ impl Workflow {
         // restarts, and may be what crashes the process. Or it runs at most once, and a call may already have
         // begun.
         let is_fatal = step.restarts >= config.max_restarts;
-        let failed = self.progress.failed_attempts.get(id);
+        // A call that a restart has interrupted may have had its effect, so it has used up an attempt too.
+        let failed = self.progress.failed_attempts.get(id).saturating_add(step.restarts);
         let is_once = plan.step(id)?.is_at_most_once && direction == Action::Do;
-        let is_spent = is_once && (failed > 0 || step.restarts > 0);
+        let is_spent = is_once && failed > 0;
         let failed = if is_fatal || is_spent { u16::MAX } else { failed };
         // Ignore a backoff that ends more than `max_backoff` from now. It was recorded while the clock was
         // ahead, and could delay the retry indefinitely.

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use super::decide::Due;
 use super::lanes::Waiting;
-use super::{Call, Drain, Engine, Event, Notice, Plan, PlanStep, Returned, WallTime, Workflow};
+use super::{Call, Drain, Engine, Event, Notice, Plan, Returned, WallTime, Workflow};
 use crate::machine::Context;
 use crate::saga::{Action, Event as Progress, Kind, SagaId, StepId};
 use crate::versions::ADAPTIVE_LEVEL;
@@ -256,10 +256,14 @@ impl Engine {
             // entry (see `room.rs`). Record the call as interrupted instead, which counts as a restart.
             return self.record(id, Event::Interrupted(step), cx);
         }
-        let Some(&PlanStep { kind, is_at_most_once, .. }) =
-            self.planned(id).and_then(|(_, plan)| plan.step(step))
-        else {
-            return;
+        let Some(defined) = self.planned(id).and_then(|(_, plan)| plan.step(step)) else { return };
+        let kind = defined.kind;
+        // A stop leaves the outcome unknown, as a crash does, so it must not lead to a second call of a step
+        // with one attempt either.
+        let is_at_most_once = if matches!(withdrawal, Withdrawal::Stopped) {
+            defined.has_single_call()
+        } else {
+            defined.is_at_most_once
         };
         let Some(retained) = self.sagas.get_mut(&id) else { return };
         let saga = Arc::make_mut(&mut retained.state);

@@ -161,7 +161,7 @@ impl Lanes {
             }
         }
         for plan in &config.plans {
-            let single = plan.steps().iter().filter(|step| step.is_at_most_once);
+            let single = plan.steps().iter().filter(|step| step.has_single_call());
             let names = single
                 .map(|step| if step.items.is_some() { step.name_of(0) } else { Arc::clone(&step.name) });
             for id in names.filter_map(|name| LaneId::named(config, &plan.outline.name, &name)) {

@@ -41,7 +41,8 @@ pub struct PlanStep {
     pub work: Work,
     /// The steps that must be done before it.
     pub after: Vec<StepId>,
-    /// The timeout and the retries of its calls. An unknown outcome is always retried, never probed.
+    /// The timeout and the retries of its calls. An unknown outcome is always retried, never probed. A call that
+    /// a crash interrupts uses up an attempt.
     pub policy: Policy,
     /// The most calls of this step and its compensation at once, in all sagas and versions. By default, the step has a share of
     /// [`max_calls`](super::Config::max_calls).
@@ -85,6 +86,11 @@ impl PlanStep {
             items: None,
             is_imported: false,
         }
+    }
+
+    /// Whether a call of this step that is interrupted cannot be repeated.
+    pub(super) const fn has_single_call(&self) -> bool {
+        self.is_at_most_once || self.policy.max_attempts == 1
     }
 
     /// Encodes the kind of work and the condition as a `TaskId`, so that they become part of the definition's

@@ -55,8 +55,7 @@ impl Engine {
         let has_turned = state.running != Some(saga.progress.direction());
         let ends_at = if is_woken || has_turned { WOKEN } else { self.clock.now.after(pause) };
         // A crash may tear this record and keep only the first few events. They are ordered so that any
-        // prefix costs the step at most one restart, like any other crash during the call, and never a failed
-        // attempt.
+        // prefix costs the step at most one restart, like any other crash during the call, and nothing more.
         let events = [
             // Finishes the running call, and notes that it may have had an effect.
             Event::Interrupted(step),

@@ -3,13 +3,13 @@
 //! engine to *spare* calls that the election interrupted, so that they do not count towards `max_restarts`.
 //!
 //! The gateway calls these methods outside a request, so they write no records. The engine acts on them at
-//! the next request. A *single call* is the call of a step that runs at most once.
+//! the next request. A *single call* is the call of a step that runs at most once, or has one attempt.
 #![cfg_attr(not(all(feature = "raft", feature = "wire")), allow(dead_code, reason = "only a replica asks"))]
 
 use alloc::sync::Arc;
 
 use super::lanes::LaneId;
-use super::{Drain, Engine, WallTime};
+use super::{Drain, Engine, PlanStep, WallTime};
 use crate::machine::Context;
 use crate::saga::{Action, SagaId, StepId};
 
@@ -56,7 +56,7 @@ impl Engine {
     pub(crate) fn runs_single_call(&self) -> bool {
         self.lanes.running().any(|(id, step)| {
             let action = self.sagas.get(&id).and_then(|saga| saga.state.step(step)?.running);
-            action == Some(Action::Do) && self.is_at_most_once(id, step)
+            action == Some(Action::Do) && self.has_single_call(id, step)
         })
     }
 
@@ -102,7 +102,7 @@ impl Engine {
         for (id, step, action) in core::mem::take(&mut self.survived) {
             // Never take back the restart of an at-most-once step. That count is the only thing that prevents
             // a second call.
-            let is_single = action == Action::Do && self.is_at_most_once(id, step);
+            let is_single = action == Action::Do && self.has_single_call(id, step);
             let counts = self.planned(id).is_some_and(|(saga, plan)| {
                 saga.progress.direction() == action
                     && self.config.room_for_errors(saga).is_some()
@@ -116,6 +116,10 @@ impl Engine {
             // too.
             self.copy(id, cx);
         }
+    }
+
+    fn has_single_call(&self, id: SagaId, step: StepId) -> bool {
+        self.planned(id).and_then(|(_, plan)| plan.step(step)).is_some_and(PlanStep::has_single_call)
     }
 
     pub(super) fn is_at_most_once(&self, id: SagaId, step: StepId) -> bool {
