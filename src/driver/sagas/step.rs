@@ -49,6 +49,8 @@ impl FailedReads {
             unreadable.clone()
         } else if let FailureKind::NotYet(pause) = kind {
             Returned::NotYet(pause)
+        } else if kind == FailureKind::NotSent {
+            Returned::NotSent(reason)
         } else if kind == FailureKind::Refused {
             Returned::Refused(reason)
         } else if lock(&self.mistakes).iter().any(is_cause) {
@@ -233,6 +235,7 @@ pub struct Failure {
 enum FailureKind {
     Unknown,
     Refused,
+    NotSent,
     NotYet(Duration),
 }
 
@@ -242,6 +245,16 @@ impl Failure {
     #[must_use]
     pub fn refused(reason: impl fmt::Display) -> Self {
         Self { reason: reason.to_string().into(), kind: FailureKind::Refused }
+    }
+
+    /// **This call has sent nothing**, for example because a circuit breaker is open. The function is called again after its
+    /// backoff, even if the step runs [at most once](super::Saga::at_most_once).
+    ///
+    /// This is no failed attempt, so the retries have no limit. A pivot that has never sent anything counts as not called: between
+    /// its calls, the deadline and `cancel` still compensate the saga. An operator can [give up](Sagas::give_up) any other step.
+    #[must_use]
+    pub fn not_sent(reason: impl fmt::Display) -> Self {
+        Self { reason: reason.to_string().into(), kind: FailureKind::NotSent }
     }
 
     /// The function waits for something: call it again after `pause`, or after a [wake](Sagas::wake).

@@ -203,7 +203,7 @@ impl Workers {
     }
 
     fn answer(&self, call: &Call, returned: Returned) {
-        if let Returned::Failed(reason) | Returned::Mistaken(reason) = &returned {
+        if let Returned::Failed(reason) | Returned::Mistaken(reason) | Returned::NotSent(reason) = &returned {
             let now = self.runtime.now();
             lock(&self.failures).count(&self.catalog.config, call, reason, now);
         }

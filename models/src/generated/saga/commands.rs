@@ -333,12 +333,13 @@ impl World {
             return Returned::Done(self.value());
         }
         let reason = self.random.pick(&["", "no", "défaut"]).into();
-        match self.random.index(11) {
+        match self.random.index(13) {
             0 | 1 => Returned::Refused(reason),
             2 => Returned::Unreadable { reason, has_begun: self.random.one_in(2) },
             3 => Returned::Unstorable(reason),
             4 => Returned::NotBegun(reason),
             5 => Returned::Mistaken(reason),
+            6 | 7 => Returned::NotSent(reason),
             _ => Returned::Failed(reason),
         }
     }

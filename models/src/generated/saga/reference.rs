@@ -404,6 +404,14 @@ impl Saga {
             }
             Returned::Refused(_) => self.steps[at].is_refused = is_current,
             Returned::NotBegun(_) => {}
+            Returned::NotSent(_) if !is_current => {}
+            Returned::NotSent(_) => {
+                let step = &mut self.steps[at];
+                let policy = &step.defined.policy;
+                let longest = policy.max_backoff.min(policy.backoff * (1 << step.seen.calls.min(9) >> 1));
+                step.backoff = (rules.now.after(longest / 2), rules.now.after(longest));
+                step.poll = if step.seen.failures == 0 { Poll::Pauses } else { Poll::Nothing };
+            }
             Returned::Unreadable { has_begun, .. } => {
                 if has_begun {
                     self.withdraw(at);

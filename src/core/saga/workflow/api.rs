@@ -292,6 +292,9 @@ pub enum Returned {
     ///
     /// For a step that runs [at most once](super::PlanStep::is_at_most_once), it equals [`Failed`](Self::Failed).
     NotYet(Duration),
+    /// The function has sent nothing, for this reason, so this call has had no effect. It is called again after a backoff that grows
+    /// with the number of its calls. This costs no attempt, not even in a step that runs [at most once](super::PlanStep::is_at_most_once).
+    NotSent(Arc<str>),
 }
 
 /// A call of a step or of its compensation.

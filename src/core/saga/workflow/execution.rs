@@ -198,10 +198,10 @@ impl Engine {
         // one from before a restart, must not finish this one.
         let current = saga.step(step).filter(|step| step.calls == number).and_then(|step| step.running);
         let (Some(action), Some(defined)) = (current, plan.definition.step(step)) else { return };
+        let retry_at = |tries| now.after(defined.policy.backoff_after(tries).at(jitter(id, number)));
         let failed = |reason: &str| {
-            let backoff =
-                defined.policy.backoff_after(saga.progress.failed_attempts.get(step).saturating_add(1));
-            Event::Failed(step, saga.error_after(step, reason), now.after(backoff.at(jitter(id, number))))
+            let tries = saga.progress.failed_attempts.get(step).saturating_add(1);
+            Event::Failed(step, saga.error_after(step, reason), retry_at(tries))
         };
         let is_repeatable = || {
             action == saga.progress.direction() && (action == Action::Undo || !self.is_at_most_once(id, step))
@@ -219,7 +219,11 @@ impl Engine {
             Returned::Failed(reason) | Returned::Mistaken(reason) => Ok(failed(&reason)),
             Returned::Unreadable { reason, has_begun } => Err(Withdrawal::Unreadable { reason, has_begun }),
             Returned::Unstorable(reason) => Err(Withdrawal::Unstorable(reason)),
-            Returned::NotBegun(reason) => Err(Withdrawal::NotBegun(reason)),
+            Returned::NotBegun(reason) => Err(Withdrawal::NotBegun { reason, retry_at: None }),
+            Returned::NotSent(reason) => {
+                let retry_at = Some(retry_at(u16::try_from(number).unwrap_or(u16::MAX)));
+                Err(Withdrawal::NotBegun { reason, retry_at })
+            }
             Returned::NotYet(_) if action == Action::Do && self.is_at_most_once(id, step) => {
                 Ok(failed("the step has answered \"not yet\", but runs at most once: poll in a later step"))
             }
@@ -268,8 +272,10 @@ impl Engine {
         let Some(retained) = self.sagas.get_mut(&id) else { return };
         let saga = Arc::make_mut(&mut retained.state);
         let runs_forward = saga.progress.cause.is_none();
-        let has_begun =
-            !matches!(withdrawal, Withdrawal::NotBegun(_) | Withdrawal::Unreadable { has_begun: false, .. });
+        let has_begun = !matches!(
+            withdrawal,
+            Withdrawal::NotBegun { .. } | Withdrawal::Unreadable { has_begun: false, .. }
+        );
         // A step that runs at most once has used up its only call if the function began. Count a failed
         // attempt after all, so that it is not called again.
         if is_at_most_once && has_begun && runs_forward {
@@ -277,7 +283,12 @@ impl Engine {
         }
         retained.is_mistaken |= runs_forward && matches!(withdrawal, Withdrawal::Mistaken(_));
         let needs_operator = match withdrawal {
-            Withdrawal::NotBegun(reason) => {
+            Withdrawal::NotBegun { reason, retry_at } => {
+                // If the compensation has started during the call, the backoff must not delay the undo.
+                let direction = Some(saga.progress.direction());
+                saga.change(step, |step| {
+                    step.wakes_at = retry_at.filter(|_| step.running == direction).or(step.wakes_at);
+                });
                 saga.withdraw_call(step, &reason, has_begun);
                 false
             }
@@ -313,7 +324,7 @@ impl Engine {
 
 /// The reasons for which a call finishes without counting as a failed attempt.
 enum Withdrawal {
-    NotBegun(Arc<str>),
+    NotBegun { reason: Arc<str>, retry_at: Option<WallTime> },
     Stopped,
     Mistaken(Arc<str>),
     Unreadable { reason: Arc<str>, has_begun: bool },

@@ -121,7 +121,8 @@ impl Gateway {
     ) {
         let Some(engine) = self.replica.node().machine().filter(|_| self.may_yield) else { return };
         let has_failed = match returned {
-            Returned::Failed(_) => true,
+            // An open breaker hides the failures of a broken route behind `NotSent`.
+            Returned::Failed(_) | Returned::NotSent(_) => true,
             Returned::Done(_) | Returned::Refused(_) | Returned::Unstorable(_) => false,
             // Count "not yet" as a success. A polling step may have no other success for days, and its
             // occasional failures must not add up to a leadership transfer.
