@@ -109,9 +109,6 @@ pub struct Gateway {
     /// For each step, when we last gave up the leadership because the step kept failing, and how long to wait
     /// before doing so again. A success of the step on this node removes the entry.
     yields: BTreeMap<handover::Callee, handover::LastYield>,
-    /// Set when we abandon a transfer for a failing step because an at-most-once call has not finished in
-    /// time. Until this time, such a transfer does not wait for running calls again (see `yield_wait`).
-    waits_again_at: Time,
     survival: survival::Survival,
     /// Whether `tick_engine` could not send its tick, because the replica was busy or we had no clock
     /// reading. `on_tick` then tries again.
@@ -160,7 +157,7 @@ impl Gateway {
             }
             Request::Replica(request) => {
                 if let on_raft::Request::Inner(request) = &request {
-                    self.follow_answer(&request.command, cx);
+                    self.follow_answer(&request.command, cx.now());
                 }
                 self.step_replica(Input::Request(request), cx);
             }
@@ -411,7 +408,6 @@ impl Recover for Gateway {
             may_yield: config.may_yield,
             results: BTreeMap::new(),
             yields: BTreeMap::new(),
-            waits_again_at: Time::ZERO,
             survival: survival::Survival::default(),
             owes_tick: false,
         })

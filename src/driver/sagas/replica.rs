@@ -54,8 +54,9 @@ impl Setup {
     /// each saga. A compensation counts as a step of its own. [`yields_leadership`](Self::yields_leadership) turns the rule off.
     /// The answer [`not_yet`](super::Failure::not_yet) counts as a success, and the later failures of that step do not count at this leader.
     ///
-    /// The leader first holds the new calls of the failing steps, and waits up to 90 s for their running calls. A failing
-    /// compensation skips this wait. Then it does the same for all steps that run at most once. If such a call is still running, the leader stays.
+    /// A yield holds back no call. The leader hands over at the first moment at which no step runs that is
+    /// [at most once](super::Saga::at_most_once) or has one attempt, and reports [`YieldDeferred`](service::Event::YieldDeferred)
+    /// if it has to wait for that. The next leader repeats all other running calls, which costs them no attempt.
     ///
     /// The service may be down for all nodes, so each node waits 10 minutes before it yields again. That pause doubles, up to 160 minutes,
     /// while the step keeps failing.
@@ -239,6 +240,13 @@ impl Application<Watched<Gateway>> for ReplicaRouter {
             gateway::Notice::ClockWanted => {
                 let now = stamped(&router.workers.runtime, Command::Tick).now;
                 drop(node.inbox.request(gateway::Request::Clock(now)));
+            }
+            gateway::Notice::YieldDeferred { failing, key } => {
+                let description = format!(
+                    "the step {failing:?} keeps failing, but this node stays the leader while calls run that cannot be \
+                     repeated, such as one of {key:?}. To move the leadership now, use `members lead`"
+                );
+                router.monitor.report(service::Event::YieldDeferred { description });
             }
             gateway::Notice::Stopped => router.requests.end_drain(),
         }

@@ -90,6 +90,13 @@ pub enum Event {
         /// The value of `max_archive_bytes`.
         max_bytes: u64,
     },
+    /// A step of sagas keeps failing at this leader, which would therefore transfer its leadership. It stays for
+    /// now, because a call is running that the next leader could not repeat.
+    #[non_exhaustive]
+    YieldDeferred {
+        /// A line for people, with the step and the saga of that call.
+        description: String,
+    },
 }
 
 impl Event {
@@ -103,6 +110,7 @@ impl Event {
             | Self::StepFailed { .. }
             | Self::ArchiveNearlyFull { .. }
             | Self::ArchiveFull { .. }
+            | Self::YieldDeferred { .. }
             | Self::Raft(
                 LongMessagesLost { .. } | LostEntries { .. } | NotRegistered { .. } | Rejected { .. },
             ) => {

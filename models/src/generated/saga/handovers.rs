@@ -146,9 +146,6 @@ impl World {
             fail(self);
             self.pass(if round < 2 { PATIENCE } else { 2 * PAUSE });
             let pause = self.last_yields.get(&NODES[0]).map(|last| self.now().since(*last));
-            if round == 0 {
-                self.serve_others_during_yield();
-            }
             fail(self);
             if self.leader == NODES[0] {
                 assert!(pause.is_some_and(|it| it < PAUSE_MAX), "a leader must yield during an outage");
@@ -160,17 +157,6 @@ impl World {
         }
         assert!(longest >= PAUSE_MAX, "yields must become rare, so that long steps can finish");
         self.reached.insert(LONGEST_PAUSE);
-    }
-
-    /// One failure begins the yield, and the other calls of its step hang.
-    fn serve_others_during_yield(&mut self) {
-        self.reply(SagaId(1), failed());
-        for plan in 1..PLANS.len() {
-            self.start(plan);
-            let id = SagaId(self.started);
-            assert!(self.running.contains_key(&id), "no step must wait for the calls of a failing one");
-            self.reply(id, done());
-        }
     }
 
     fn heal(&mut self) {
@@ -288,7 +274,8 @@ impl World {
             }
         }
         self.group.deliver();
-        let may_interrupt = self.reason_since().is_some_and(|since| self.now().since(since) >= DRAIN_TIME);
+        let may_interrupt = self.may_yield && self.outages.justify_yield_since().is_some()
+            || self.reason_since().is_some_and(|since| self.now().since(since) >= DRAIN_TIME);
         let is_ordered = self.judge_orders();
         if self.group.leader() != self.leader {
             assert!(!self.runs_single_call(), "a hand-over must wait for a call that runs at most once");
@@ -342,9 +329,11 @@ impl World {
         }
         assert_eq!(self.group.engine().running_calls(), self.running.len(), "the running calls");
         for (_, saga) in self.sagas.iter().filter(|(id, _)| !self.running.contains_key(id)) {
-            assert!(self.reason_since().is_some(), "only a hand-over may hold {saga:?}");
-            let is_healthy = saga.plan != SINGLE && self.outages.has_never_failed(saga.plan);
-            assert!(!(is_healthy && self.runs_single_call()), "{saga:?} must not wait for another step");
+            assert!(!self.orders.is_empty(), "only an operator's hand-over may hold {saga:?}");
+            assert!(
+                saga.plan == SINGLE || !self.runs_single_call(),
+                "{saga:?} must not wait for another step"
+            );
         }
     }
 

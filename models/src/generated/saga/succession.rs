@@ -54,8 +54,4 @@ impl Outages {
     pub(super) fn justify_yield_since(&self) -> Option<Time> {
         self.0.values().filter_map(|outage| outage.since).min()
     }
-
-    pub(super) fn has_never_failed(&self, plan: usize) -> bool {
-        self.0.get(&(plan, Action::Do)).is_none_or(|it| it.failed.is_empty() && it.excused.is_empty())
-    }
 }

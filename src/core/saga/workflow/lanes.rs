@@ -105,8 +105,6 @@ struct Lane {
     calls: usize,
     /// Whether any version of the plan declares this lane's step as at-most-once.
     is_at_most_once: bool,
-    /// Whether we make no new calls in this lane, because the leader is preparing to transfer its leadership.
-    is_held: bool,
     /// For metrics: the number of sagas in which this lane's step has failed and is being retried.
     retrying: usize,
     /// For the rate limit: the times at which the latest calls began, at most `rate.calls` of them.
@@ -179,29 +177,6 @@ impl Lanes {
         self.lanes.entry(id).and_modify(|lane| lane.retrying = lane.retrying.saturating_add_signed(sagas));
     }
 
-    /// Stops new calls in the lanes in `held`, and allows them again in all other lanes.
-    pub(super) fn hold(&mut self, held: &[LaneId]) {
-        for (id, lane) in &mut self.lanes {
-            lane.is_held = held.contains(id);
-        }
-    }
-
-    pub(super) fn is_held(&self, id: LaneId) -> bool {
-        self.lanes.get(&id).is_some_and(|lane| lane.is_held)
-    }
-
-    pub(super) fn runs_call_in(&self, id: LaneId) -> bool {
-        self.lanes.get(&id).is_some_and(|lane| lane.calls > 0)
-    }
-
-    pub(super) fn runs_held_call(&self) -> bool {
-        self.lanes.values().any(|lane| lane.is_held && lane.calls > 0)
-    }
-
-    pub(super) fn runs_held_single_call(&self) -> bool {
-        self.lanes.values().any(|lane| lane.is_held && lane.calls > 0 && lane.is_at_most_once)
-    }
-
     /// The saga and the step of each call that has not been answered yet.
     pub(super) fn running(&self) -> impl ExactSizeIterator<Item = Key> {
         self.running.keys().copied()
@@ -263,7 +238,7 @@ impl Lanes {
             self.probations.values().map(|probation| probation.limit).fold(usize::MAX, usize::min);
         let (turn, id, waiting) = self.turns.iter().enumerate().find_map(|(turn, id)| {
             let lane = self.lanes.get_mut(id).filter(|lane| has_room(lane))?;
-            if lane.is_held || self.holds_single_calls && lane.is_at_most_once {
+            if self.holds_single_calls && lane.is_at_most_once {
                 return None;
             }
             // Apply this suspect's limit to the remaining lanes too, even if it cannot start now. Otherwise

@@ -9,7 +9,7 @@
 use alloc::sync::Arc;
 
 use super::lanes::LaneId;
-use super::{Drain, Engine, PlanStep, WallTime};
+use super::{Drain, Engine, PlanStep, WallTime, Workflow};
 use crate::machine::Context;
 use crate::saga::{Action, SagaId, StepId};
 
@@ -22,11 +22,9 @@ pub(crate) type SurvivedCall = (SagaId, StepId, Action);
 
 /// Which calls the engine holds back while the leader prepares to transfer its leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Hold<'a> {
+pub(crate) enum Hold {
     Nothing,
-    /// Make no new calls in these lanes (the queues of individual steps).
-    Lanes(&'a [LaneId]),
-    /// Make no new calls of steps that run at most once. Lanes that were held before stay held.
+    /// Make no new calls of steps that run at most once.
     SingleCalls,
     NewCalls,
     /// Make no new calls, and stop waiting for the running ones. As after the time limit of a graceful stop,
@@ -37,15 +35,10 @@ pub(crate) enum Hold<'a> {
 impl Engine {
     /// Sets which calls are held back. This replaces the previous setting, and any `Command::Drain` in
     /// progress.
-    pub(crate) fn hold(&mut self, hold: Hold<'_>) {
-        match hold {
-            Hold::Lanes(lanes) => self.lanes.hold(lanes),
-            Hold::SingleCalls => {}
-            Hold::Nothing | Hold::NewCalls | Hold::AllCalls => self.lanes.hold(&[]),
-        }
+    pub(crate) fn hold(&mut self, hold: Hold) {
         self.lanes.holds_single_calls = matches!(hold, Hold::SingleCalls);
         self.drain = match hold {
-            Hold::Nothing | Hold::Lanes(_) | Hold::SingleCalls => Drain::NotRequested,
+            Hold::Nothing | Hold::SingleCalls => Drain::NotRequested,
             Hold::NewCalls => Drain::AwaitsCalls { until: None },
             Hold::AllCalls => Drain::AwaitsCalls { until: Some(WallTime(0)) },
         };
@@ -54,28 +47,15 @@ impl Engine {
     /// Whether an at-most-once step is running. A new leader could not retry it, so its outcome would remain
     /// unknown.
     pub(crate) fn runs_single_call(&self) -> bool {
-        self.lanes.running().any(|(id, step)| {
-            let action = self.sagas.get(&id).and_then(|saga| saga.state.step(step)?.running);
-            action == Some(Action::Do) && self.has_single_call(id, step)
+        self.single_call().is_some()
+    }
+
+    /// A saga in which such a step is running.
+    pub(crate) fn single_call(&self) -> Option<&Workflow> {
+        self.lanes.running().find_map(|(id, step)| {
+            let saga = &*self.sagas.get(&id)?.state;
+            (saga.step(step)?.running == Some(Action::Do) && self.has_single_call(id, step)).then_some(saga)
         })
-    }
-
-    pub(crate) fn holds_lane(&self, lane: LaneId) -> bool {
-        self.lanes.is_held(lane)
-    }
-
-    pub(crate) fn runs_call_in(&self, lane: LaneId) -> bool {
-        self.lanes.runs_call_in(lane)
-    }
-
-    /// Whether a call is still running in a lane in which [`Hold::Lanes`] has stopped new calls.
-    pub(crate) fn runs_held_call(&self) -> bool {
-        self.lanes.runs_held_call()
-    }
-
-    /// Like `runs_held_call`, but only for lanes whose step runs at most once.
-    pub(crate) fn runs_held_single_call(&self) -> bool {
-        self.lanes.runs_held_single_call()
     }
 
     /// Whether the running call of `step` is the saga's first try at it. All items of a step share one lane

@@ -32,7 +32,7 @@ pub struct Config {
     /// Whether a node that does not lead forwards requests to the leader. Otherwise they fail immediately
     /// with `Failure::NotLeader`.
     pub forwards: bool,
-    /// How long a leadership transfer waits for running calls, other than at-most-once calls.
+    /// How long an operator's leadership transfer waits for running calls, other than at-most-once calls.
     pub drain_time: Duration,
     /// Whether a leader hands over because a step keeps failing.
     pub may_yield: bool,
@@ -100,6 +100,12 @@ pub enum Notice {
         saga: Option<Arc<Workflow>>,
     },
     ClockWanted,
+    /// The step `failing` keeps failing here, but the leader stays for now, because the saga `key` has a call
+    /// running that the next leader could not repeat.
+    YieldDeferred {
+        failing: Arc<str>,
+        key: Arc<str>,
+    },
     /// The graceful stop has finished: the results of running calls are recorded, the leadership is
     /// transferred, and every submission is answered.
     Stopped,

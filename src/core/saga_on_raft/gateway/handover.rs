@@ -1,13 +1,17 @@
-//! A *hand-over* is a leadership transfer that first lets the running calls finish. It happens on an
-//! operator's request (an *order*), or because the leader [yields](crate::on_raft::yielding): a step keeps
-//! failing here, and may work from another node.
+//! A *hand-over* is a leadership transfer that takes care of the running calls. It happens on an operator's
+//! request (an *order*), or because the leader [yields](crate::on_raft::yielding): a step keeps failing here,
+//! and may work from another node.
 //!
 //! **A hand-over never interrupts a step that runs at most once**, because the next leader could not retry
-//! it. If such a call takes too long, we abandon the hand-over. Other calls get as much time as in a graceful
-//! stop. After that their outcome is unknown and the next leader retries them, which counts neither as a
-//! failed attempt nor as a restart.
+//! it. Any other call that it interrupts has an unknown outcome, and the next leader retries it, which counts
+//! neither as a failed attempt nor as a restart.
+//!
+//! An order holds back new calls, and gives the running ones as much time as a graceful stop. **A yield holds
+//! back no call**, because nobody has asked for it, and sagas that do not need the failing step would miss
+//! their deadlines. It waits for a moment at which no at-most-once call is running, and then transfers the
+//! leadership immediately.
 
-use alloc::vec::Vec;
+use alloc::sync::Arc;
 use core::time::Duration;
 
 use super::{Gateway, ReplicaNotice, Stop};
@@ -18,7 +22,7 @@ use crate::on_raft::{self, Notice};
 use crate::raft::{self, Refusal, Term};
 use crate::saga::workflow::lanes::LaneId;
 use crate::saga::workflow::succession::Hold;
-use crate::saga::workflow::{Engine, Returned};
+use crate::saga::workflow::{Engine, Plan, Returned};
 use crate::saga::{Action, SagaId, StepId};
 use crate::time::Time;
 
@@ -27,12 +31,7 @@ use crate::time::Time;
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 /// The cap for the backoff between two leadership transfers that this node makes for the same failing step.
 const PAUSE_MAX: Duration = PAUSE.saturating_mul(16);
-/// How long a transfer for a failing step waits for that step's running calls, and then again for running
-/// at-most-once calls. It is longer than the default timeout of a step, so that hung calls normally time out
-/// first.
-const YIELD_WAIT: Duration = Duration::from_secs(90);
-/// How long a transfer that an operator has requested waits for running at-most-once calls. It is shorter
-/// than `YIELD_WAIT`, because the operator is waiting for the reply.
+/// How long a transfer that an operator has requested waits for running at-most-once calls.
 const ORDER_WAIT: Duration = Duration::from_secs(30);
 /// How long we delay the transfer for the engine's last records to commit, so that we can still send their
 /// replies. The records are safe either way, because Raft replicates them to the new leader before it
@@ -59,13 +58,15 @@ enum Motive {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Stage {
-    /// Make no new calls of the failing steps, and wait for their running ones. These may hang until they
-    /// time out, so all other steps continue meanwhile.
-    FailingCalls,
-    /// Make no new calls of at-most-once steps, and wait for their running ones. That may take long, so other
-    /// steps still continue.
+    /// Only in a yield: all steps continue, until no at-most-once call is running. There is no time limit.
+    Opportunity {
+        is_reported: bool,
+    },
+    /// Only in an order: make no new calls of at-most-once steps, and wait for their running ones. That may
+    /// take long, so other steps still continue.
     SingleCalls,
-    /// Make no new calls at all, and wait up to `drain_time` for the running ones.
+    /// Make no new calls at all. An order waits up to `drain_time` for the running ones, and a yield does not
+    /// wait.
     OtherCalls,
     /// Wait for the engine's last records to commit. From this stage on we decline new requests, so they are
     /// retried at the next leader.
@@ -103,6 +104,10 @@ impl Handover {
         self.stage >= Stage::Commits
     }
 
+    const fn awaits_opportunity(self) -> bool {
+        matches!(self.stage, Stage::Opportunity { .. })
+    }
+
     const fn id(self) -> RequestId {
         if let Motive::Order { id, .. } = self.motive { id } else { YIELD }
     }
@@ -110,14 +115,14 @@ impl Handover {
 
 impl Gateway {
     /// Notes the result of a call, before the engine receives it. Starts a leadership transfer if `callee`
-    /// has failed in [several sagas](super::failing) and has had no success for `PATIENCE`. A success can
-    /// also call off a transfer in its early stages.
+    /// has failed in [several sagas](super::failing) and has had no success for `PATIENCE`. A success
+    /// calls off a yield that still waits for its opportunity.
     pub(super) fn note_result(
         &mut self,
         (saga, step): (SagaId, StepId),
         callee: Callee,
         returned: &Returned,
-        cx: &mut impl Context<Self>,
+        now: Time,
     ) {
         let Some(engine) = self.replica.node().machine().filter(|_| self.may_yield) else { return };
         let has_failed = match returned {
@@ -129,7 +134,6 @@ impl Gateway {
             Returned::NotYet(_) => false,
             Returned::Unreadable { .. } | Returned::NotBegun(_) | Returned::Mistaken(_) => return,
         };
-        let now = cx.now();
         let results = self.results.entry(callee).or_default();
         if has_failed {
             results.note_failure(saga, engine.is_first_attempt(saga, step));
@@ -141,57 +145,33 @@ impl Gateway {
             self.yields.remove(&callee);
         }
         let is_due = self.yielding.note(callee, has_failed, now) && results.is_failing();
-        if let Some(handover) = self.handover {
-            let is_held = callee.1 == Action::Do && engine.holds_lane(callee.0);
-            let is_awaited = is_held || handover.motive == Motive::Failing(callee);
-            if !has_failed && is_awaited && handover.stage <= Stage::SingleCalls {
-                self.resume_calls(cx);
-            }
-        } else if is_due && self.stop == Stop::NotRequested && self.successor(callee, now).is_some() {
-            self.begin_yield(callee, now);
-        }
-    }
-
-    /// Starts a leadership transfer because `callee` keeps failing, and stops new calls of that step. One
-    /// hung service may be behind several steps, so we also stop the other failing steps that have calls
-    /// running. We never stop a step because its compensation fails, since the step itself may work.
-    fn begin_yield(&mut self, callee: Callee, now: Time) {
-        let Some(engine) = self.replica.node().machine() else { return };
-        let failing =
-            self.results.iter().filter(|((_, action), it)| *action == Action::Do && it.is_failing());
-        let awaited = failing.filter(|(step, _)| **step == callee || engine.runs_call_in(step.0));
-        let lanes: Vec<LaneId> = awaited.map(|((lane, _), _)| *lane).collect();
         let motive = Motive::Failing(callee);
-        let until = now.after(self.yield_wait(now));
-        self.handover = Some(Handover { motive, stage: Stage::FailingCalls, until });
-        self.hold(Hold::Lanes(&lanes));
-    }
-
-    /// How long a transfer for a failing step may wait for running calls. This is zero for a while after such
-    /// a wait has timed out. Otherwise one very long call would make us hold back new calls for `YIELD_WAIT`
-    /// again and again.
-    fn yield_wait(&self, now: Time) -> Duration {
-        if now < self.waits_again_at { Duration::ZERO } else { YIELD_WAIT }
+        if !has_failed {
+            self.handover.take_if(|handover| handover.motive == motive && handover.awaits_opportunity());
+        } else if is_due && self.handover.is_none() && self.stop == Stop::NotRequested {
+            let stage = Stage::Opportunity { is_reported: false };
+            self.handover = self.successor(callee, now).map(|_| Handover { motive, stage, until: now });
+        }
     }
 
     pub(super) fn on_order(&mut self, id: RequestId, to: NodeId, cx: &mut impl Context<Self>) {
         let member = self.replica().raft().membership().get(to);
         let is_other_voter =
             to != self.me() && member.is_some_and(|member| member.status == raft::Status::Voter);
-        if self.handover.is_some() || self.stop != Stop::NotRequested {
+        if self.handover.is_some_and(|handover| !handover.awaits_opportunity())
+            || self.stop != Stop::NotRequested
+        {
             self.refuse_order(id, Refusal::Transferring);
         } else if is_other_voter && self.replica().machine().is_some() {
-            self.await_single_calls(Motive::Order { id, to }, cx.now().after(ORDER_WAIT));
+            let until = cx.now().after(ORDER_WAIT);
+            self.handover =
+                Some(Handover { motive: Motive::Order { id, to }, stage: Stage::SingleCalls, until });
+            self.hold(Hold::SingleCalls);
         } else {
             // We run no engine, or `to` is not another voter, so there are no calls to wait for. Let Raft
             // answer the request.
             self.step_replica(Input::Request(on_raft::Request::TransferLeadership { id, to }), cx);
         }
-    }
-
-    fn await_single_calls(&mut self, motive: Motive, until: Time) {
-        self.handover = Some(Handover { motive, stage: Stage::SingleCalls, until });
-        self.hold(Hold::SingleCalls);
     }
 
     /// Moves the leadership transfer on if the calls or commits that its stage waits for have finished, or if
@@ -203,17 +183,12 @@ impl Gateway {
         let is_late = now >= handover.until;
         let next = |stage, time| Some(Handover { stage, until: now.after(time), ..handover });
         match handover.stage {
-            Stage::FailingCalls if !engine.runs_held_call() || is_late && !engine.runs_held_single_call() => {
-                self.await_single_calls(handover.motive, now.after(self.yield_wait(now)));
-            }
+            Stage::Opportunity { is_reported } => return self.seek_opportunity(handover, is_reported, cx),
             Stage::SingleCalls if !engine.runs_single_call() => {
                 self.hold(Hold::NewCalls);
                 self.handover = next(Stage::OtherCalls, self.drain_time);
             }
-            Stage::FailingCalls | Stage::SingleCalls if is_late => {
-                if handover.id() == YIELD && now >= self.waits_again_at {
-                    self.waits_again_at = now.after(PAUSE);
-                }
+            Stage::SingleCalls if is_late => {
                 self.abandon_handover(Refusal::TimedOut);
                 self.resume_calls(cx);
             }
@@ -227,6 +202,39 @@ impl Gateway {
             }
             Stage::Commits if is_late || self.replica().pending_steps() == 0 => self.transfer(handover, cx),
             _ => return false,
+        }
+        true
+    }
+
+    /// Goes on with a yield if no at-most-once call is running, and otherwise reports once why we stay.
+    /// Returns whether anything changed.
+    fn seek_opportunity(
+        &mut self,
+        handover: Handover,
+        is_reported: bool,
+        cx: &mut impl Context<Self>,
+    ) -> bool {
+        let Motive::Failing(callee @ (lane, _)) = handover.motive else { return false };
+        match self.replica().machine().and_then(Engine::single_call) {
+            Some(_) if is_reported => return false,
+            Some(saga) => {
+                let key = Arc::clone(&saga.key);
+                let steps = self.engine.plans.get(lane.plan).map(Plan::steps).unwrap_or_default();
+                let failing = steps.get(usize::from(lane.step.0)).map(|step| Arc::clone(&step.name));
+                // This is only a line for the log, so it need not wait for an fsync.
+                cx.notify_immediate(super::Notice::YieldDeferred {
+                    failing: failing.unwrap_or_default(),
+                    key,
+                });
+                self.handover =
+                    Some(Handover { stage: Stage::Opportunity { is_reported: true }, ..handover });
+            }
+            // The other nodes may have gone while we waited. Then we must not interrupt any call.
+            None if self.successor(callee, cx.now()).is_none() => self.handover = None,
+            None => {
+                self.hold(Hold::NewCalls);
+                self.handover = Some(Handover { stage: Stage::OtherCalls, until: cx.now(), ..handover });
+            }
         }
         true
     }
@@ -284,7 +292,7 @@ impl Gateway {
         self.tick_engine(cx);
     }
 
-    fn hold(&mut self, hold: Hold<'_>) {
+    fn hold(&mut self, hold: Hold) {
         if let Some(engine) = self.replica.machine_mut() {
             engine.hold(hold);
         }

@@ -87,14 +87,14 @@ impl Gateway {
         }
     }
 
-    pub(super) fn follow_answer(&mut self, command: &Command, cx: &mut impl Context<Self>) {
+    pub(super) fn follow_answer(&mut self, command: &Command, now: Time) {
         let Command::Answer { saga, step, number, returned } = command else { return };
         let key = (*saga, *step);
         if let Some(&(_, callee)) = self.survival.calls.get(&key).filter(|(open, _)| open == number) {
             self.survival.calls.remove(&key);
             let index = self.replica().raft().next_proposed();
             self.survival.answered.push_back((index, (*saga, *step, callee.1)));
-            self.note_result(key, callee, returned, cx);
+            self.note_result(key, callee, returned, now);
         }
     }
 
