@@ -63,7 +63,7 @@
 // | `decide.rs` | which event follows from a state |
 // | `execution.rs` | calls, their answers, and the times at which sagas need attention (alarms) |
 // | `polling.rs` | steps that answer "not yet", and waking them early |
-// | `lanes.rs` | a queue for each step, and which waiting step is called next |
+// | `lanes.rs`, `queue.rs` | a queue for each step, and which waiting step is called next |
 // | `failures.rs` | the errors of steps, and the sagas that retry them |
 // | `succession.rs` | on Raft: calls during a leadership transfer, and after an election |
 // | `clock.rs` | copes with a wall clock that is set back |
@@ -87,6 +87,7 @@ mod items;
 pub(crate) mod lanes;
 mod plan;
 mod polling;
+mod queue;
 mod recovery;
 mod request;
 mod room;

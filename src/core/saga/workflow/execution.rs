@@ -6,7 +6,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::decide::Due;
-use super::lanes::Waiting;
+use super::lanes::{Priority, Waiting};
 use super::{Call, Drain, Engine, Event, Notice, Plan, Returned, WallTime, Workflow};
 use crate::machine::Context;
 use crate::saga::{Action, Event as Progress, Kind, SagaId, StepId};
@@ -100,11 +100,20 @@ impl Engine {
             alarm = saga.state.deadline(plan, self.clock);
             for (step, due) in saga.state.due(plan, &self.config, self.clock) {
                 match due {
-                    Due::Call if saga.queued.contains(step) => {}
+                    Due::Call if saga.queued.contains(step) => {
+                        if saga.state.is_woken(step) {
+                            self.lanes.promote(&self.config, &saga.state, step);
+                        }
+                    }
                     Due::Call => {
                         saga.queued.insert(step);
                         let urgency = saga.state.urgency(step, plan, self.clock);
-                        self.lanes.push(&self.config, &saga.state, step, urgency);
+                        self.lanes.push(
+                            &self.config,
+                            &saga.state,
+                            step,
+                            Priority { rank: self.next_id, urgency },
+                        );
                     }
                     Due::At(at) => alarm = Some(alarm.map_or(at, |other| other.min(at))),
                     Due::Event(_) | Due::Answer | Due::Paused => {}

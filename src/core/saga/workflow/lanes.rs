@@ -14,6 +14,9 @@
 //! waiting. Until then the lane is strictly FIFO, so a batch that can meet its deadline completes even while
 //! new sagas arrive.
 //!
+//! A step that was woken (see `polling.rs`) goes before all of these. It has something to do, unlike the
+//! many polls that may be queued.
+//!
 //! A *suspect* is a step that has been interrupted by at least half of `max_restarts` restarts, and so may be
 //! what crashes the process. We run only a few suspects at a time. Otherwise the innocent ones would be
 //! interrupted by every crash, and reach `max_restarts` together with the culprit. A running suspect counts
@@ -24,6 +27,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use core::time::Duration;
 
+use super::queue::{CallClass, CallQueue};
 use super::{CallRate, Config, WallTime, Work, Workflow};
 use crate::saga::{Cause, SagaId, StepId};
 
@@ -92,16 +96,12 @@ pub(super) struct Lanes {
 struct Lane {
     concurrency: Option<usize>,
     rate: Option<CallRate>,
-    /// The waiting steps, in the order of their arrival. A saga may have moved on since it was queued, so
-    /// `call_ready_steps` checks each entry again.
-    ready: VecDeque<Waiting>,
-    /// The steps that we took from the front of `ready` under overload, because they were too close to their
-    /// deadline. They are called only when `ready` is empty.
-    late: VecDeque<Waiting>,
+    /// The waiting steps. A saga may have moved on since it was queued, so `call_ready_steps` checks each
+    /// entry again.
+    queue: CallQueue,
     /// Whether a saga in this lane has missed its deadline since the lane was last empty. If so, late calls
     /// go last.
     is_overloaded: bool,
-    suspects: VecDeque<Waiting>,
     calls: usize,
     /// Whether any version of the plan declares this lane's step as at-most-once.
     is_at_most_once: bool,
@@ -122,7 +122,16 @@ pub(super) struct Waiting {
     /// Set if the step is a suspect (see the module header): how many more restarts it takes to reach
     /// `max_restarts`.
     restarts_left: Option<u16>,
-    urgency: Option<Urgency>,
+    priority: Priority,
+}
+
+/// What decides the position of a call in its lane.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Priority {
+    /// Lower ranks go first, and equal ones in the order of their arrival. The rank is the id of the next saga
+    /// at the time when the call is queued.
+    pub(super) rank: SagaId,
+    pub(super) urgency: Option<Urgency>,
 }
 
 /// For a queued call of a saga with a deadline: from when other calls may overtake it under overload
@@ -184,18 +193,16 @@ impl Lanes {
 
     pub(super) fn waiting(&self) -> impl Iterator<Item = Key> {
         let lanes = self.turns.iter().filter_map(|id| self.lanes.get(id));
-        lanes
-            .flat_map(|lane| lane.ready.iter().chain(&lane.late).chain(&lane.suspects))
-            .map(|waiting| waiting.key)
+        lanes.flat_map(|lane| lane.queue.keys())
     }
 
-    pub(super) fn push(&mut self, config: &Config, saga: &Workflow, step: StepId, urgency: Option<Urgency>) {
+    pub(super) fn push(&mut self, config: &Config, saga: &Workflow, step: StepId, priority: Priority) {
         let Some(id) = LaneId::of(config, saga, step) else { return };
         let Some(lane) = self.lanes.get_mut(&id) else { return };
         let restarts = saga.step(step).map_or(0, |step| step.restarts);
         let is_suspect = restarts >= config.max_restarts.div_ceil(2);
         let restarts_left = is_suspect.then(|| config.max_restarts.saturating_sub(restarts));
-        let waiting = Waiting { key: (saga.id, step), restarts_left, urgency };
+        let waiting = Waiting { key: (saga.id, step), restarts_left, priority };
         if lane.is_empty() {
             lane.is_overloaded = false;
             self.turns.push_back(id);
@@ -204,9 +211,23 @@ impl Lanes {
         // when the saga has missed its deadline and queues its compensation here, so that counts as overload
         // too.
         lane.is_overloaded |= saga.progress.cause == Some(Cause::DeadlineExceeded);
-        match waiting.restarts_left {
-            Some(_) => lane.suspects.push_back(waiting),
-            None => lane.ready.push_back(waiting),
+        let class = match restarts_left {
+            Some(_) => CallClass::Suspect,
+            None if saga.is_woken(step) => CallClass::Woken,
+            None => CallClass::Ready,
+        };
+        lane.queue.push(class, priority.rank, waiting);
+    }
+
+    /// Moves a queued step that has been woken ahead of the others.
+    pub(super) fn promote(&mut self, config: &Config, saga: &Workflow, step: StepId) {
+        let Some(lane) = LaneId::of(config, saga, step).and_then(|id| self.lanes.get_mut(&id)) else {
+            return;
+        };
+        if matches!(lane.queue.class_of((saga.id, step)), Some(CallClass::Ready | CallClass::Late))
+            && let Some(waiting) = lane.queue.remove((saga.id, step))
+        {
+            lane.queue.push(CallClass::Woken, waiting.priority.rank, waiting);
         }
     }
 
@@ -214,13 +235,8 @@ impl Lanes {
     pub(super) fn remove(&mut self, config: &Config, saga: &Workflow, step: StepId) {
         let Some(id) = LaneId::of(config, saga, step) else { return };
         let Some(lane) = self.lanes.get_mut(&id) else { return };
-        for queue in [&mut lane.late, &mut lane.ready, &mut lane.suspects] {
-            if let Some(at) = queue.iter().position(|waiting| waiting.key == (saga.id, step)) {
-                let urgency = queue.remove(at).and_then(|waiting| waiting.urgency);
-                lane.is_overloaded |= urgency.is_some_and(|it| Some(it.deadline) <= saga.ended_at);
-                break;
-            }
-        }
+        let urgency = lane.queue.remove((saga.id, step)).and_then(|waiting| waiting.priority.urgency);
+        lane.is_overloaded |= urgency.is_some_and(|it| Some(it.deadline) <= saga.ended_at);
         if lane.is_empty() {
             self.turns.retain(|other| *other != id);
         }
@@ -243,10 +259,13 @@ impl Lanes {
             }
             // Apply this suspect's limit to the remaining lanes too, even if it cannot start now. Otherwise
             // they could keep starting suspects, and one that must run alone would starve.
-            if let Some(probation) = lane.suspects.front().and_then(|first| first.probation(now)) {
+            if let Some(probation) =
+                lane.queue.first(CallClass::Suspect).and_then(|first| first.probation(now))
+            {
                 max_suspects = max_suspects.min(probation.limit);
             }
-            let suspect = if self.probations.len() < max_suspects { lane.suspects.pop_front() } else { None };
+            let suspect =
+                if self.probations.len() < max_suspects { lane.queue.pop(CallClass::Suspect) } else { None };
             Some((turn, *id, suspect.or_else(|| lane.pop(now))?))
         })?;
         self.turns.remove(turn);
@@ -312,20 +331,24 @@ impl Lanes {
 
 impl Lane {
     fn is_empty(&self) -> bool {
-        self.ready.is_empty() && self.late.is_empty() && self.suspects.is_empty()
+        self.queue.is_empty()
     }
 
-    /// Dequeues the oldest step. If the lane is overloaded, steps that are past their `late_at` move to
-    /// `late`, and are returned only when no other step is waiting.
+    /// Dequeues a woken step, or else the oldest one. If the lane is overloaded, steps that are past their
+    /// `late_at` become late, and are returned only when no other step is waiting.
     fn pop(&mut self, now: WallTime) -> Option<Waiting> {
-        while let Some(first) = self.ready.pop_front() {
-            self.is_overloaded |= first.urgency.is_some_and(|it| it.deadline <= now);
-            if !self.is_overloaded || first.urgency.is_none_or(|it| it.late_at > now) {
+        if let Some(woken) = self.queue.pop(CallClass::Woken) {
+            return Some(woken);
+        }
+        while let Some(first) = self.queue.pop(CallClass::Ready) {
+            let Priority { rank, urgency } = first.priority;
+            self.is_overloaded |= urgency.is_some_and(|it| it.deadline <= now);
+            if !self.is_overloaded || urgency.is_none_or(|it| it.late_at > now) {
                 return Some(first);
             }
-            self.late.push_back(first);
+            self.queue.push(CallClass::Late, rank, first);
         }
-        self.late.pop_front()
+        self.queue.pop(CallClass::Late)
     }
 
     fn has_room(&self, share: usize, now: WallTime) -> bool {

@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::failures::NOT_YET;
-use super::{Command, Engine, Entry, Event, MAX_NAME_BYTES, Refusal, WallTime, Work};
+use super::{Command, Engine, Entry, Event, MAX_NAME_BYTES, Refusal, WallTime, Work, Workflow};
 use crate::id::RequestId;
 use crate::machine::Context;
 use crate::saga::{Event as Progress, SagaId, StepId};
@@ -26,13 +26,20 @@ const WOKEN: WallTime = WallTime(0);
 
 impl Command {
     /// Ends the pause of a step or a compensation that has answered [`NotYet`](super::Returned::NotYet). If its call is running and
-    /// gives that answer, the next call follows at once. In any other state of the step, the command is accepted and changes nothing.
+    /// gives that answer, the next call follows at once. That call goes before the others that are queued for the step. In any other
+    /// state of the step, the command is accepted and changes nothing.
     ///
     /// The command is a [`Signal`](Self::Signal) with a reserved name. An engine before 0.1.3 refuses it.
     #[must_use]
     pub fn wake(id: RequestId, key: Arc<str>, step: &str) -> Self {
         let signal = str::from_utf8(WAKE_SIGNAL).unwrap_or_default();
         Self::Signal { id, key, step: signal.into(), value: step.as_bytes().into(), unfit: Vec::new() }
+    }
+}
+
+impl Workflow {
+    pub(super) fn is_woken(&self, step: StepId) -> bool {
+        self.step(step).is_some_and(|state| state.wakes_at == Some(WOKEN))
     }
 }
 
