@@ -265,8 +265,8 @@ impl Failure {
     /// `backoff`, and at most its `max_backoff`: 100 ms and 30 s by default. Each round writes a few small events.
     ///
     /// The step counts as one that may have had an effect. Before the pivot, a deadline or `cancel` ends the wait, and compensates the step.
-    /// **Only the function can end the wait of a pivot, a later step or a compensation.** So put a time limit into the input, and
-    /// return an error after it: the step is stuck once its attempts are used up.
+    /// A pivot, a later step or a compensation polls until the function returns something else, or an operator
+    /// [gives it up](Sagas::give_up).
     ///
     /// All rounds have the same [call key](Step::call_key). For an effect in each round, append a number from your own data. The
     /// [call number](Step::call_number) does not suit, because a crash raises it too.

@@ -181,7 +181,8 @@ impl World {
         if self.store.has_expired_saga() {
             self.send(Command::Tick);
         }
-        let command = self.command().unwrap_or_else(|| self.start());
+        let command =
+            self.command().filter(|it| !self.gives_up_active_step(it)).unwrap_or_else(|| self.start());
         let polled = self.store.run.calls.iter().map(|open| &open.call).find(|call| {
             matches!(command, Command::Answer { saga, step, number, returned: Returned::NotYet(_) }
                 if (saga, step, number) == (call.saga.id, call.step, call.number))
@@ -191,6 +192,15 @@ impl World {
         if let Some(call) = polled.filter(|_| self.random.one_in(3)) {
             self.tear_pause(&call);
         }
+    }
+
+    /// Whether `command` gives up a step that runs or was woken. The reference keeps no earlier answers, so it
+    /// cannot tell whether such a step is polling.
+    fn gives_up_active_step(&self, command: &Command) -> bool {
+        let Command::Resolve { key, step: name, remedy: Remedy::GiveUp, .. } = command else { return false };
+        let steps = self.store.sagas.values().filter(|saga| saga.key == *key).flat_map(|saga| &saga.steps);
+        let mut named = steps.filter(|step| step.name == *name && !step.seen.is_stuck && step.seen.calls > 0);
+        named.any(|step| step.poll == Poll::Woken || step.seen.running.is_some() && step.seen.calls > 1)
     }
 
     /// A pause takes several entries. A crash between them must cost no more than a crash during the call.
@@ -235,7 +245,11 @@ impl World {
                 Command::Signal { id: ID, key, step, value: self.value(), unfit: self.unfit() }
             }
             60..76 => {
-                let (key, step) = self.target(Filter::NeedsOperator, |step| step.seen.is_stuck)?;
+                let (key, step) = if self.random.one_in(6) {
+                    self.target(Filter::Open, |step| step.poll == Poll::Pauses)?
+                } else {
+                    self.target(Filter::NeedsOperator, |step| step.seen.is_stuck)?
+                };
                 let done = Remedy::Done(self.value());
                 let remedies = [
                     Remedy::Retry,

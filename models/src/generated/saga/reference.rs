@@ -88,6 +88,9 @@ impl Step {
         self.is_refused = false;
         self.backoff = Default::default();
         self.wakes_at = None;
+        if self.poll == Poll::Pauses {
+            self.poll = Poll::Nothing;
+        }
     }
 
     const fn needs_operator(&self) -> bool {
@@ -540,6 +543,9 @@ impl Saga {
         }
         let ends_pause = remedy == Remedy::Retry && self.status() == Status::Paused;
         self.is_paused &= !ends_pause;
+        if remedy == Remedy::GiveUp && self.steps[at].poll == Poll::Pauses && self.has_turn(at) {
+            self.steps[at].seen.is_stuck = true;
+        }
         let step = &mut self.steps[at];
         if !step.needs_operator() {
             let is_repeated = remedy == Remedy::GiveUp && step.seen.is_given_up;

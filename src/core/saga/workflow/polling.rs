@@ -14,7 +14,8 @@ use super::failures::NOT_YET;
 use super::{Command, Engine, Entry, Event, MAX_NAME_BYTES, Refusal, WallTime, Work, Workflow};
 use crate::id::RequestId;
 use crate::machine::Context;
-use crate::saga::{Event as Progress, SagaId, StepId};
+use crate::saga::{Event as Progress, Kind, SagaId, StepId};
+use crate::versions::ADAPTIVE_LEVEL;
 
 /// A wake travels as a `Command::Signal` with this reserved step name. The name is longer than any step's may
 /// be, so an older release cannot mistake it for a real signal.
@@ -79,6 +80,36 @@ impl Engine {
         // We could instead append the saga's whole state as one entry, but that would write its input and all
         // results again on every poll.
         self.journal.append_events(events.map(|event| Entry::Event(id, event)), cx);
+    }
+
+    /// Makes the step `name` stuck if it is polling, so that an operator can give it up. Only its function
+    /// could otherwise end the wait of a pivot, a later step or a compensation.
+    pub(super) fn stop_polling(&mut self, key: &str, name: &str, cx: &mut impl Context<Self>) {
+        let Some(&id) = self.keys.get(key) else { return };
+        // A deadline that has passed comes first.
+        self.advance(id, cx);
+        let Some(step) = self.polling_step(id, name) else { return };
+        if self.sagas.get(&id).and_then(|saga| saga.state.step(step)?.running).is_some() {
+            self.lanes.end((id, step), self.clock.now);
+            self.record(id, Event::Interrupted(step), cx);
+        }
+        self.record(id, Event::Progress(Progress::Stuck(step)), cx);
+    }
+
+    /// The step `name`, if it is pausing, or is running again after a pause.
+    fn polling_step(&self, id: SagaId, name: &str) -> Option<StepId> {
+        let (saga, plan) = self.planned(id)?;
+        let step = saga.step_named(name).filter(|step| plan.work(*step) == Some(Work::Call))?;
+        let state = saga.step(step)?;
+        let polls = match state.running {
+            Some(action) => action == saga.progress.direction() && state.error.as_deref() == Some(NOT_YET),
+            None => state.wakes_at.is_some() && saga.progress.failed_attempts.get(step) == 0,
+        };
+        let may_be_stuck = self.level >= ADAPTIVE_LEVEL
+            || saga.progress.cause.is_some()
+            || plan.step(step)?.kind != Kind::Compensatable;
+        (polls && may_be_stuck && saga.progress.steps_to_call(&plan.definition).contains(step))
+            .then_some(step)
     }
 
     /// The event that wakes the step `name`, if the step is pausing, or is running and may yet answer "not

@@ -79,6 +79,9 @@ impl Engine {
                 (id, self.retry(&key, &step, cx))
             }
             Command::Resolve { id, key, step, remedy, .. } => {
+                if remedy == Remedy::GiveUp {
+                    self.stop_polling(&key, &step, cx);
+                }
                 (id, self.change(&key, cx, |engine, saga| engine.resolve(saga, &step, remedy)))
             }
             Command::Reconcile { id, action } => return self.on_hold_action(id, action, cx),
