@@ -56,7 +56,8 @@ impl Setup {
     ///
     /// A yield holds back no call. The leader hands over at the first moment at which no step runs that is
     /// [at most once](super::Saga::at_most_once) or has one attempt, and reports [`YieldDeferred`](service::Event::YieldDeferred)
-    /// if it has to wait for that. The next leader repeats all other running calls, which costs them no attempt.
+    /// if it has to wait for that. For as long as a graceful stop would wait, it prefers a moment without any call. After that
+    /// the next leader repeats the running calls, which costs them no attempt.
     ///
     /// The service may be down for all nodes, so each node waits 10 minutes before it yields again. That pause doubles, up to 160 minutes,
     /// while the step keeps failing.

@@ -147,6 +147,7 @@ impl World {
             self.pass(if round < 2 { PATIENCE } else { 2 * PAUSE });
             let pause = self.last_yields.get(&NODES[0]).map(|last| self.now().since(*last));
             fail(self);
+            self.pass(DRAIN_TIME);
             if self.leader == NODES[0] {
                 assert!(pause.is_some_and(|it| it < PAUSE_MAX), "a leader must yield during an outage");
             } else {
@@ -274,8 +275,7 @@ impl World {
             }
         }
         self.group.deliver();
-        let may_interrupt = self.may_yield && self.outages.justify_yield_since().is_some()
-            || self.reason_since().is_some_and(|since| self.now().since(since) >= DRAIN_TIME);
+        let may_interrupt = self.reason_since().is_some_and(|since| self.now().since(since) >= DRAIN_TIME);
         let is_ordered = self.judge_orders();
         if self.group.leader() != self.leader {
             assert!(!self.runs_single_call(), "a hand-over must wait for a call that runs at most once");

@@ -47,14 +47,15 @@ impl Engine {
     /// Whether an at-most-once step is running. A new leader could not retry it, so its outcome would remain
     /// unknown.
     pub(crate) fn runs_single_call(&self) -> bool {
-        self.single_call().is_some()
+        self.single_calls().next().is_some()
     }
 
-    /// A saga in which such a step is running.
-    pub(crate) fn single_call(&self) -> Option<&Workflow> {
-        self.lanes.running().find_map(|(id, step)| {
+    /// The running calls of such steps.
+    pub(crate) fn single_calls(&self) -> impl Iterator<Item = (&Workflow, StepId)> {
+        self.lanes.running().filter_map(|(id, step)| {
             let saga = &*self.sagas.get(&id)?.state;
-            (saga.step(step)?.running == Some(Action::Do) && self.has_single_call(id, step)).then_some(saga)
+            (saga.step(step)?.running == Some(Action::Do) && self.has_single_call(id, step))
+                .then_some((saga, step))
         })
     }
 

@@ -8,8 +8,9 @@
 //!
 //! An order holds back new calls, and gives the running ones as much time as a graceful stop. **A yield holds
 //! back no call**, because nobody has asked for it, and sagas that do not need the failing step would miss
-//! their deadlines. It waits for a moment at which no at-most-once call is running, and then transfers the
-//! leadership immediately.
+//! their deadlines. It waits for an *opportunity*, and then transfers the leadership immediately. At first
+//! that is a moment without any running call. After the time of a graceful stop, it is any moment without an
+//! at-most-once call.
 
 use alloc::sync::Arc;
 use core::time::Duration;
@@ -58,12 +59,12 @@ enum Motive {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Stage {
-    /// Only in a yield: all steps continue, until no at-most-once call is running. There is no time limit.
+    /// Only in a yield: all steps continue, until there is an opportunity (see the module header).
     Opportunity {
         is_reported: bool,
     },
-    /// Only in an order: make no new calls of at-most-once steps, and wait for their running ones. That may
-    /// take long, so other steps still continue.
+    /// Make no new calls of at-most-once steps, and wait for their running ones. That may take long, so other
+    /// steps still continue. A yield is in this stage only while the engine takes the last such answer.
     SingleCalls,
     /// Make no new calls at all. An order waits up to `drain_time` for the running ones, and a yield does not
     /// wait.
@@ -150,7 +151,25 @@ impl Gateway {
             self.handover.take_if(|handover| handover.motive == motive && handover.awaits_opportunity());
         } else if is_due && self.handover.is_none() && self.stop == Stop::NotRequested {
             let stage = Stage::Opportunity { is_reported: false };
-            self.handover = self.successor(callee, now).map(|_| Handover { motive, stage, until: now });
+            let until = now.after(self.drain_time);
+            self.handover = self.successor(callee, now).map(|_| Handover { motive, stage, until });
+        }
+    }
+
+    /// Goes on with a waiting yield if the call `answered`, whose answer the engine is about to receive, is
+    /// the last at-most-once call. The engine would start the next queued one in the same request, so we would
+    /// never see a moment without such a call.
+    pub(super) fn seize_opportunity(&mut self, answered: (SagaId, StepId), now: Time) {
+        let Some(handover) = self.handover.filter(|it| it.awaits_opportunity() && now >= it.until) else {
+            return;
+        };
+        let Motive::Failing(callee) = handover.motive else { return };
+        let is_last =
+            |engine: &Engine| engine.single_calls().map(|(saga, step)| (saga.id, step)).eq([answered]);
+        if self.replica().machine().is_some_and(is_last) && self.successor(callee, now).is_some() {
+            self.handover =
+                Some(Handover { stage: Stage::SingleCalls, until: now.after(COMMIT_WAIT), ..handover });
+            self.hold(Hold::SingleCalls);
         }
     }
 
@@ -186,7 +205,10 @@ impl Gateway {
             Stage::Opportunity { is_reported } => return self.seek_opportunity(handover, is_reported, cx),
             Stage::SingleCalls if !engine.runs_single_call() => {
                 self.hold(Hold::NewCalls);
-                self.handover = next(Stage::OtherCalls, self.drain_time);
+                self.handover = next(
+                    Stage::OtherCalls,
+                    if handover.id() == YIELD { Duration::ZERO } else { self.drain_time },
+                );
             }
             Stage::SingleCalls if is_late => {
                 self.abandon_handover(Refusal::TimedOut);
@@ -206,7 +228,7 @@ impl Gateway {
         true
     }
 
-    /// Goes on with a yield if no at-most-once call is running, and otherwise reports once why we stay.
+    /// Goes on with a yield if this is an opportunity, and reports once if an at-most-once call prevents it.
     /// Returns whether anything changed.
     fn seek_opportunity(
         &mut self,
@@ -215,9 +237,14 @@ impl Gateway {
         cx: &mut impl Context<Self>,
     ) -> bool {
         let Motive::Failing(callee @ (lane, _)) = handover.motive else { return false };
-        match self.replica().machine().and_then(Engine::single_call) {
+        let Some(engine) = self.replica().machine() else { return false };
+        if cx.now() < handover.until && engine.running_calls() > 0 {
+            return false;
+        }
+        let single_call = engine.single_calls().next();
+        match single_call {
             Some(_) if is_reported => return false,
-            Some(saga) => {
+            Some((saga, _)) => {
                 let key = Arc::clone(&saga.key);
                 let steps = self.engine.plans.get(lane.plan).map(Plan::steps).unwrap_or_default();
                 let failing = steps.get(usize::from(lane.step.0)).map(|step| Arc::clone(&step.name));

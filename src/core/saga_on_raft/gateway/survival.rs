@@ -95,6 +95,7 @@ impl Gateway {
             let index = self.replica().raft().next_proposed();
             self.survival.answered.push_back((index, (*saga, *step, callee.1)));
             self.note_result(key, callee, returned, now);
+            self.seize_opportunity(key, now);
         }
     }
 
