@@ -82,6 +82,8 @@ impl<D: Payload + Data> Replicated for Orchestrator<D> {
 /// [`Command::Tick`] after [`LevelActivated`](crate::on_raft::Notice::LevelActivated): sagas that a value has paused then continue.
 ///
 /// Level 2 moves ended sagas to an archive: see [`sagas_per_block`](workflow::Config::sagas_per_block).
+///
+/// Level 3 lets sagas start [children](workflow::Work::Child).
 impl Replicated for Engine {
     const LEVEL: u8 = SAGA_LEVEL;
     const PARTS_LEVEL: Option<u8> = Some(ARCHIVE_LEVEL);

@@ -74,6 +74,7 @@ table! {
     no_levels_of_sagas_collide: u8, core::convert::identity;
     1 ADAPTIVE_LEVEL     "Values are stored with the names of their fields, and a compensatable step can be stuck."
     2 ARCHIVE_LEVEL      "Ended sagas move to an archive, and snapshots come in parts."
+    3 CHILDREN_LEVEL     "Sagas have children, and the log has the time at which a hold was lifted."
 }
 
 table! {
@@ -90,6 +91,6 @@ pub const ARRIVAL_LEVEL: u32 = UNIQUE_IDS_LEVEL;
 /// release knows only version 0 of the event log, so the node does not offer a later version.
 pub const LAST_LEVEL_OF_VERSION_0: u32 = RULES_LEVEL;
 /// The highest level of sagas. An engine that is not replicated always runs at this level.
-pub const SAGA_LEVEL: u8 = ARCHIVE_LEVEL;
+pub const SAGA_LEVEL: u8 = CHILDREN_LEVEL;
 /// From this level of sagas on, every node that can become leader has the capability [`FORWARDING`].
 pub const FORWARDING_LEVEL: u8 = ARCHIVE_LEVEL;

@@ -250,7 +250,8 @@ impl Sagas {
         reply
     }
 
-    /// Waits until the saga has ended. Fails with [`Error::NeedsOperator`] if it is stuck, paused or held, or becomes stuck.
+    /// Waits until the saga has ended. Fails with [`Error::NeedsOperator`] if it is or becomes stuck or paused. For a
+    /// [held](Status::Held) saga it keeps waiting, because that saga will run after its release.
     pub fn wait(&self, key: &str) -> Reply<Report> {
         self.ask(true, |id| Command::Get { id, key: key.into() })
     }

@@ -176,6 +176,8 @@ pub struct Engine {
     archive: Archive,
     archive_pressure: ArchivePressure,
     start_hold: StartHold,
+    /// When the hold on starts was last lifted.
+    lifted_at: Option<WallTime>,
     lanes: Lanes,
     clock: Clock,
     /// The time that we last persisted in [`Cell::Time`], to detect after a restart that the clock was set
@@ -264,6 +266,7 @@ impl Engine {
             archive: Archive::default(),
             archive_pressure: ArchivePressure::Normal,
             start_hold: StartHold::NeverRecovered,
+            lifted_at: None,
             clock: Clock::default(),
             recorded_time: WallTime(0),
             level: SAGA_LEVEL,
@@ -344,11 +347,7 @@ impl Engine {
     /// The earliest time at which anything is due, and for which saga. Times that concern the whole engine (a
     /// rate limit, the archive, a drain) are returned with `SagaId(0)`, which no saga has.
     fn next_alarm(&self) -> Option<(WallTime, SagaId)> {
-        let own = [
-            self.lanes.next_opening(self.clock.now),
-            self.archive.next_expiry(self.config.retention, self.clock),
-            self.drain_deadline(),
-        ];
+        let own = [self.lanes.next_opening(self.clock.now), self.next_block_expiry(), self.drain_deadline()];
         own.into_iter().flatten().map(|at| (at, SagaId(0))).chain(self.alarms.first().copied()).min()
     }
 }

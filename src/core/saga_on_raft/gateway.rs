@@ -143,10 +143,10 @@ impl Gateway {
         saga.status(self.engine.plan_of(saga).is_some())
     }
 
-    /// Whether `saga` is still making progress by itself, so that a caller who awaits its end must keep
-    /// waiting. False once it has ended or needs an operator.
+    /// Whether a caller who awaits the end of `saga` must keep waiting. False once it has ended, or is stuck
+    /// or paused. A held saga will still run, so an error would make its caller order a second time.
     fn is_moving(&self, saga: &Workflow) -> bool {
-        matches!(self.status(saga), Status::Running | Status::Compensating)
+        matches!(self.status(saga), Status::Running | Status::Compensating | Status::Held)
     }
 
     fn on_request(&mut self, request: Request, cx: &mut impl Context<Self>) {

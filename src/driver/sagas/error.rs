@@ -16,7 +16,7 @@ pub enum Error {
     Refused(Refusal),
     /// The key names this saga, which has another name or input.
     KeyInUse(Report),
-    /// The awaited saga is stuck, paused or held. Resolve that, and wait again.
+    /// The awaited saga is stuck or paused. Resolve that, and wait again.
     NeedsOperator(Report),
     /// No leader of the replicated store was reached within `Setup::request_timeout`. Or this node does not lead, and does not
     /// forward requests: because of `Setup::forwards_requests`, or because a member runs an earlier release.

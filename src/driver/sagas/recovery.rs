@@ -18,7 +18,6 @@ use crate::internal::gateway::recover_sagas;
 use crate::internal::replicated::plan_service;
 use crate::on_raft::ChangeOf;
 use crate::raft::{Cell, Entry, StoreId};
-use crate::saga::SagaId;
 use crate::saga::workflow::{Command, Engine, HoldAction};
 
 type Batch = Vec<Record<Cell, Entry<ChangeOf<Engine>>>>;
@@ -133,20 +132,8 @@ impl Sagas {
         self.change(|id| Command::Reconcile { id, action: HoldAction::Release(key.into()) })
     }
 
-    /// [Releases](Self::release) the next batch of held sagas with an [id](Report::id) up to `last`. With this
-    /// call you confirm that **all** of them are reconciled, so `last` must be below the id of any saga that
-    /// has to stay held. Never reuse a bound from before another recovery.
-    ///
-    /// Repeat the call until its reply is empty. A reply may omit some sagas of its batch. Sagas whose
-    /// definition the leader lacks stay held, and so do new ones.
-    pub fn release_reconciled_up_to(&self, last: SagaId) -> Reply<Vec<Report>> {
-        let (promise, reply) = Reply::new();
-        let action = HoldAction::ReleaseUpTo(last);
-        self.submit(Expect::List(promise), |id| Command::Reconcile { id, action });
-        reply
-    }
-
-    /// Lets new sagas run again. It releases no saga that is already held.
+    /// Lets new sagas run again. It releases no saga that is already held. No key expires during the hold,
+    /// or for an hour after this call.
     ///
     /// A lost saga that is started after this call repeats all its steps under new call keys. So first start
     /// every saga that the old cluster may have run.

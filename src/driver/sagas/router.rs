@@ -156,6 +156,9 @@ pub(super) struct Router {
     waiters: BTreeMap<SagaId, Vec<Promise<Report, Error>>>,
     /// The pressure at the last call of `measure`. We warn when it has risen since.
     archive_pressure: ArchivePressure,
+    /// Whether the engine held new sagas at the last call of `measure`.
+    #[cfg(feature = "raft")]
+    holds_starts: bool,
     #[cfg(feature = "raft")]
     pub(super) monitor: ClusterMonitor,
 }
@@ -171,6 +174,8 @@ impl Router {
             workers,
             waiters: BTreeMap::new(),
             archive_pressure: ArchivePressure::Normal,
+            #[cfg(feature = "raft")]
+            holds_starts: false,
             #[cfg(feature = "raft")]
             monitor: ClusterMonitor::alone(options),
         }
@@ -250,6 +255,8 @@ impl Router {
 
     pub(super) fn measure(&mut self, engine: Option<&Engine>) {
         self.watch_archive(engine);
+        #[cfg(feature = "raft")]
+        self.watch_hold(engine);
         lock(&self.requests.statistics).measure(engine);
         let errors = lock(&self.workers.failures).measure(engine);
         for error in errors {
@@ -257,6 +264,15 @@ impl Router {
             self.monitor.report(Event::StepFailed { key: error.key, description: error.description });
             #[cfg(not(feature = "raft"))]
             event!(warn, "a step has failed: {}", error.description);
+        }
+    }
+
+    /// Warns when this node, as a new leader, finds that new sagas are held.
+    #[cfg(feature = "raft")]
+    fn watch_hold(&mut self, engine: Option<&Engine>) {
+        let was_held = core::mem::replace(&mut self.holds_starts, engine.is_some_and(Engine::holds_starts));
+        if self.holds_starts && !was_held {
+            self.monitor.report(Event::SagasHeld);
         }
     }
 
@@ -299,10 +315,10 @@ impl Router {
     fn await_end(&mut self, promise: Promise<Report, Error>, report: Report) {
         match report.status() {
             Status::Completed | Status::Compensated | Status::GivenUp => promise.complete(Ok(report)),
-            Status::Stuck | Status::Paused | Status::Held => {
+            Status::Stuck | Status::Paused => {
                 promise.complete(Err(Error::NeedsOperator(report)));
             }
-            Status::Running | Status::Compensating => {
+            Status::Running | Status::Compensating | Status::Held => {
                 let waiters = self.waiters.entry(report.id()).or_default();
                 waiters.retain(|waiter| !waiter.is_abandoned());
                 waiters.push(promise);

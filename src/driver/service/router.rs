@@ -97,6 +97,9 @@ pub enum Event {
         /// A line for people, with the step and the saga of that call.
         description: String,
     },
+    /// The cluster comes from a disaster recovery, and holds every new saga until an operator lifts the hold. Each
+    /// leader reports this once.
+    SagasHeld,
 }
 
 impl Event {
@@ -111,6 +114,7 @@ impl Event {
             | Self::ArchiveNearlyFull { .. }
             | Self::ArchiveFull { .. }
             | Self::YieldDeferred { .. }
+            | Self::SagasHeld
             | Self::Raft(
                 LongMessagesLost { .. } | LostEntries { .. } | NotRegistered { .. } | Rejected { .. },
             ) => {

@@ -76,7 +76,7 @@ fn forwarded_reconciliation() {
     let messages = [
         ("cancel", ask(HoldAction::Cancel("order-17".into()))),
         ("release", ask(HoldAction::Release("order-17".into()))),
-        ("release-up-to", ask(HoldAction::ReleaseUpTo(SagaId(300)))),
+        ("release-up-to", ask(HoldAction::Removed(SagaId(300)))),
         ("lift", ask(HoldAction::Lift)),
         ("accepted", reply(Verdict::Accepted(held))),
         ("held", reply(Verdict::Refused(Refusal::Held))),

@@ -50,6 +50,7 @@ fn workflow_records() {
 fn workflow_holds() {
     let recovered = Cell::Recovered { id: SagaId(301), next_block: 70_000, holds_starts: true };
     same_values("workflow-hold-cell", &[("recovered", recovered)]);
+    same_values("workflow-lift-cell", &[("lifted", Cell::Lifted(WallTime(70_000)))]);
     let released = Event::Released { at: WallTime(70_000), renewed: StepSet::of(StepId(2)) };
     let entries =
         [("held", Entry::Held(workflow().into())), ("released", Entry::Event(SagaId(300), released))];

@@ -117,7 +117,12 @@ impl World {
     fn heal(&mut self) {
         self.deploy(self.drafts.to_vec(), 0);
         self.send(Command::Tick);
-        self.send(reconcile(HoldAction::ReleaseUpTo(SagaId(u64::MAX))));
+        self.send(reconcile(HoldAction::Lift));
+        for id in self.store.list(Filter::NeedsOperator).collect::<Vec<_>>() {
+            self.send(reconcile(HoldAction::Release(self.store.sagas[&id].key.clone())));
+        }
+        self.store.now = self.store.now.max(self.store.keeps_keys_until);
+        self.send(Command::Tick);
         for _ in 0..200 {
             while let Some(open) = self.store.run.calls.first() {
                 self.send(open.call.answer(Returned::Done([].into())));
@@ -221,8 +226,8 @@ impl World {
     fn send(&mut self, command: Command) {
         let engine = &self.fixture.engine;
         let config = &self.store.config;
-        let usage =
-            [(engine.archive_bytes(), config.max_archive_bytes), (engine.sagas().len(), config.max_sagas)];
+        let archive_bytes = if engine.holds_starts() { 0 } else { engine.archive_bytes() };
+        let usage = [(archive_bytes, config.max_archive_bytes), (engine.sagas().len(), config.max_sagas)];
         let reached_limit = usage.into_iter().find(|(used, limit)| used >= limit).map(|(_, limit)| limit);
         let notices = self.fixture.send(self.store.now, command.clone());
         self.store.judge(command, reached_limit, &notices);
@@ -301,7 +306,7 @@ impl World {
         reconcile(match self.random.index(8) {
             0..3 => HoldAction::Cancel(key),
             3..6 => HoldAction::Release(key),
-            6 => HoldAction::ReleaseUpTo(SagaId(self.store.last_id.saturating_sub(self.random.below(8)))),
+            6 => HoldAction::Removed(SagaId(self.store.last_id)),
             _ => HoldAction::Lift,
         })
     }

@@ -3,7 +3,6 @@
 
 use std::mem::take;
 
-use quorate::saga::SagaId;
 use quorate::saga::workflow::{Command, HoldAction, Notice, Remedy, Status, Workflow};
 
 use super::fixture::{Backup, Fixture, SECOND};
@@ -108,29 +107,22 @@ impl World<'_> {
         fixture.backup(config, random.index(fixture.records().len() + 1))
     }
 
-    /// Starts what was lost, records the findings, and releases by key or in batches.
+    /// Starts what was lost, records the findings, and releases each family.
     fn reconcile_all(&mut self) -> Result<(), Crashed> {
-        let releases_by_key = self.shop.random.one_in(2);
-        let mut last = SagaId(0);
         for key in self.placed.clone() {
             let family = self.held_family(&key)?;
             for saga in &family {
-                last = last.max(saga.id);
                 if self.reconciles {
                     self.record_findings(saga)?;
                 }
             }
-            for saga in family.iter().filter(|_| releases_by_key) {
+            for saga in &family {
                 self.expect_accepted(reconcile(HoldAction::Release(saga.key.clone())))?;
             }
         }
-        // Nobody has reconciled an order that arrives now, so the batch must leave it held.
+        // Nobody has reconciled an order that arrives now, so it must stay held.
         let holds_starts = self.shop.fixture.engine.holds_starts();
         let late = self.place()?.unwrap();
-        let release = reconcile(HoldAction::ReleaseUpTo(last));
-        while matches!(self.shop.send(release.clone())?, Some(Notice::Listed { sagas, .. }) if !sagas.is_empty())
-        {
-        }
         assert_eq!(self.shop.get(&late.key)?.unwrap().status(true) == Status::Held, holds_starts);
         Ok(())
     }

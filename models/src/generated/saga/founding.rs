@@ -60,7 +60,7 @@ fn run(run: &mut Run) {
     assert_eq!(group.take_calls(), [], "a held saga must make no call");
 
     let id = group.next_id();
-    group.ask(origin, Command::Reconcile { id, action: HoldAction::ReleaseUpTo(SagaId(2)) });
+    group.ask(origin, Command::Reconcile { id, action: HoldAction::Release(key_of(sagas[1].0)) });
     let called: Vec<_> = group.take_calls().iter().map(|call| call.saga.id).collect();
     assert_eq!(called, [SagaId(2)], "exactly the released saga must continue");
 }

@@ -11,7 +11,7 @@ use quorate::saga::workflow::{
     Call, Command, Config, Engine, HoldAction, Notice, PlanStep, Refusal, Remedy, Returned, Status, WallTime,
     Work, Workflow,
 };
-use quorate::saga::{Action, Cause, Kind, SagaId, StepId, StepSet, Version};
+use quorate::saga::{Action, Cause, Kind, StepId, StepSet, Version};
 use quorate::wire::Encoding;
 
 use super::fixture::{Fixture, SECOND, START, calls_in, config_of};
@@ -155,7 +155,7 @@ impl World<'_> {
             74 => resolve(Remedy::GiveUp),
             75..80 => reconcile(HoldAction::Cancel(key)),
             80..83 => reconcile(HoldAction::Lift),
-            83..86 => reconcile(HoldAction::ReleaseUpTo(SagaId(before.id.0 - 1))),
+            83..86 => reconcile(HoldAction::Removed(before.id)),
             86..91 => Command::Cancel { id: ID, key },
             91..94 => Command::wake(ID, key, &step),
             _ => Command::Signal { id: ID, key, step, value, unfit: Vec::new() },
@@ -257,8 +257,7 @@ impl World<'_> {
     fn release(&mut self) {
         self.now = self.now.after(1000 * SECOND);
         let held = self.saga();
-        let action = self.random.pick(&[HoldAction::Release(KEY.into()), HoldAction::ReleaseUpTo(held.id)]);
-        self.send(reconcile(action));
+        self.send(reconcile(HoldAction::Release(KEY.into())));
         if held.progress.cause.is_none() && held.steps.iter().all(|step| !step.is_refused) {
             assert_ne!(
                 self.saga().progress.cause,

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate::id::RequestId;
 use quorate::internal::saga::retrying_sagas;
@@ -17,6 +18,9 @@ use super::fixture::START;
 use super::plans::Draft;
 use super::reference::{Poll, Rules, Saga};
 
+/// How long keys are kept after a hold.
+const KEY_GRACE: Duration = Duration::from_secs(60 * 60);
+
 /// The positions of a deployed plan, and of the step in it whose limits apply.
 type Lane = (usize, usize);
 
@@ -28,6 +32,7 @@ pub(super) struct Store {
     pub(super) run: Run,
     /// Whether new sagas are held. `None` if the store does not come from a disaster recovery.
     holds_starts: Option<bool>,
+    pub(super) keeps_keys_until: WallTime,
     /// The report of each saga's end. Unlike the reference, it has the errors.
     ends: BTreeMap<SagaId, Arc<Workflow>>,
     call_keys: BTreeMap<(SagaId, StepId, Action), String>,
@@ -70,6 +75,7 @@ impl Store {
             last_id: 0,
             run: Run::default(),
             holds_starts: None,
+            keeps_keys_until: START,
             ends: BTreeMap::new(),
             call_keys: BTreeMap::new(),
             used_call_keys: BTreeSet::new(),
@@ -94,6 +100,7 @@ impl Store {
     /// A disaster recovery from a disk that lacks nothing. A restart must follow.
     pub(super) fn hold_all(&mut self) {
         self.holds_starts = Some(true);
+        self.keeps_keys_until = WallTime(u64::MAX);
         self.sagas.values_mut().for_each(|saga| saga.is_held = saga.ended_at.is_none());
     }
 
@@ -101,7 +108,7 @@ impl Store {
         self.sagas
             .values()
             .filter_map(|saga| saga.ended_at)
-            .any(|at| at.after(self.config.retention) <= self.now)
+            .any(|at| at.after(self.config.retention).max(self.keeps_keys_until) <= self.now)
     }
 
     /// Judges the notices that `command` has caused. `reached_limit` is the limit of the table or the archive, if one was full.
@@ -138,8 +145,10 @@ impl Store {
             assert_eq!(settled.contains(id), saga.has_settled, "the notice of {saga:?}");
             saga.has_settled = false;
         }
-        self.sagas
-            .retain(|_, saga| saga.ended_at.is_none_or(|at| self.now < at.after(self.config.retention)));
+        self.sagas.retain(|_, saga| {
+            saga.ended_at
+                .is_none_or(|at| self.now < at.after(self.config.retention).max(self.keeps_keys_until))
+        });
         self.assert_no_call_is_due();
     }
 
@@ -229,18 +238,11 @@ impl Store {
             _ if self.holds_starts.is_none() => Reply::Refused(Refusal::NotHeld),
             HoldAction::Cancel(key) => self.change(&key, &[], |saga| saga.cancel_held(rules)),
             HoldAction::Release(key) => self.change(&key, &[], |saga| saga.release(rules)),
-            HoldAction::ReleaseUpTo(last) => {
-                let mut released = Vec::new();
-                for (id, saga) in self.sagas.range_mut(..=last) {
-                    if saga.is_held && saga.release(rules).is_ok() {
-                        saga.settle(rules);
-                        released.push(*id);
-                    }
-                }
-                Reply::Listed(released)
-            }
+            HoldAction::Removed(_) => Reply::Refused(Refusal::InvalidRemedy),
             HoldAction::Lift => {
-                self.holds_starts = Some(false);
+                if self.holds_starts.replace(false) == Some(true) {
+                    self.keeps_keys_until = self.now.after(KEY_GRACE);
+                }
                 Reply::Listed(Vec::new())
             }
             other => panic!("the reference lacks {other:?}"),

@@ -157,10 +157,10 @@ pub enum HoldAction {
     Cancel(Arc<str>),
     /// Lets the saga with this key continue, if it is held.
     Release(Arc<str>),
-    /// Releases up to 128 held sagas that have their plan, and at most this id. The reply is a
-    /// [`Notice::Listed`] with those sagas.
-    ReleaseUpTo(SagaId),
-    /// Stops holding new sagas, and releases none. The reply is an empty [`Notice::Listed`].
+    /// Always refused. An earlier release may still send it, and the variants keep their numbers on the wire.
+    #[doc(hidden)]
+    Removed(SagaId),
+    /// Stops holding new sagas, and releases none. Keys begin to expire again an hour later. The reply is an empty [`Notice::Listed`].
     Lift,
 }
 

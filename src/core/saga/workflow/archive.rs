@@ -124,14 +124,16 @@ impl Engine {
         }
     }
 
+    /// When the oldest block expires. `None` if there is none, or during the hold on starts.
+    pub(super) fn next_block_expiry(&self) -> Option<WallTime> {
+        let at = self.archive.next_expiry(self.config.retention, self.clock)?;
+        (!self.holds_starts()).then(|| at.max(self.keeps_keys_until()))
+    }
+
     pub(super) fn discard_expired_blocks(&mut self, cx: &mut impl Context<Self>) {
         let first = self.archive.first;
         for _ in 0..BLOCKS_PER_STEP {
-            if self
-                .archive
-                .next_expiry(self.config.retention, self.clock)
-                .is_none_or(|at| at > self.clock.now)
-            {
+            if self.next_block_expiry().is_none_or(|at| at > self.clock.now) {
                 break;
             }
             self.archive.pop();
@@ -174,7 +176,7 @@ impl Engine {
     }
 
     fn is_retained(&self, row: &Row) -> bool {
-        self.clock.end_of(row.ended_at, self.config.retention) > self.clock.now
+        self.expiry(row.ended_at) > self.clock.now
     }
 }
 

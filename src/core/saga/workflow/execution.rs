@@ -35,7 +35,10 @@ impl Engine {
             // This is the first request after a restart. Start from the latest time in our records, so that
             // we notice if the clock was set back while we were down.
             let times = self.sagas().map(|saga| saga.ended_at.unwrap_or(saga.started_at));
-            self.clock.now = times.chain(self.archive.latest_end()).fold(self.recorded_time, WallTime::max);
+            self.clock.now = times
+                .chain(self.archive.latest_end())
+                .chain(self.lifted_at)
+                .fold(self.recorded_time, WallTime::max);
         }
         if self.clock.read(now) && self.resumed {
             self.lanes.set_back(now);
@@ -71,6 +74,7 @@ impl Engine {
 
     /// Records all events that are due, queues the steps to call, and sets the saga's alarm.
     pub(super) fn advance(&mut self, id: SagaId, cx: &mut impl Context<Self>) {
+        let keeps_keys_until = self.keeps_keys_until();
         let mut has_settled = false;
         let saga = loop {
             let Some(saga) = self.sagas.get_mut(&id) else { return };
@@ -94,7 +98,8 @@ impl Engine {
             self.troubled.remove(&id);
         }
         self.ended.extend(saga.state.ended_at.map(|at| (at, id)));
-        let mut alarm = saga.state.ended_at.map(|at| self.clock.end_of(at, self.config.retention));
+        let mut alarm =
+            saga.state.ended_at.map(|at| self.clock.end_of(at, self.config.retention).max(keeps_keys_until));
         let may_run = alarm.is_none() && !saga.state.is_held;
         if let Some(plan) = saga.plan.as_ref().and_then(|plan| plan.get(&self.config)).filter(|_| may_run) {
             alarm = saga.state.deadline(plan, self.clock);
@@ -133,7 +138,7 @@ impl Engine {
             let Some(&(at, id)) = self.alarms.first().filter(|(at, _)| *at <= now) else { return };
             // Check the retention period again before we forget an ended saga. If the alarm was computed
             // while the clock was behind, it fires too early.
-            let is_retained = |ended_at| self.clock.end_of(ended_at, self.config.retention) > now;
+            let is_retained = |ended_at| self.expiry(ended_at) > now;
             if self.sagas.get(&id).is_some_and(|saga| saga.state.ended_at.is_none_or(is_retained)) {
                 self.advance(id, cx);
             } else {

@@ -9,18 +9,21 @@
 //! other systems have done or undone, and then *releases* the saga. A caller's cancellation or signal is not
 //! a finding. It may be the retry of a request that the old cluster rejected as too late, so we reject it
 //! until the saga is released.
+//!
+//! No key expires during the hold on starts, or for `KEY_GRACE` after it. The operator and the callers start
+//! recent sagas again, and one whose key had expired meanwhile would run a second time.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::time::Duration;
 
-use super::{Engine, Event, HoldAction, Notice, Plan, Refusal, Remedy, Work, Workflow};
+use super::{Engine, Event, HoldAction, Notice, Plan, Refusal, Remedy, WallTime, Work, Workflow};
 use crate::id::RequestId;
 use crate::machine::Context;
 use crate::saga::{Action, Event as Progress, SagaId, StepId};
 
-/// The most sagas that one [`HoldAction::ReleaseUpTo`] releases, so that the event loop is not blocked for
-/// long.
-const RELEASES_PER_STEP: usize = 128;
+/// How long all keys are kept after the hold on starts was lifted.
+const KEY_GRACE: Duration = Duration::from_secs(60 * 60);
 
 /// Whether the store comes from a disaster recovery, and if so, whether new sagas are still held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -38,6 +41,19 @@ impl Engine {
         self.start_hold == StartHold::InForce
     }
 
+    /// The time before which no key expires, whatever the retention is.
+    pub(super) fn keeps_keys_until(&self) -> WallTime {
+        if self.holds_starts() {
+            return self.clock.now.after(KEY_GRACE);
+        }
+        self.lifted_at.map_or(WallTime(0), |at| self.clock.end_of(at, KEY_GRACE))
+    }
+
+    /// When the key of a saga that has ended at `ended_at` expires.
+    pub(super) fn expiry(&self, ended_at: WallTime) -> WallTime {
+        self.clock.end_of(ended_at, self.config.retention).max(self.keeps_keys_until())
+    }
+
     pub(super) fn on_hold_action(&mut self, id: RequestId, action: HoldAction, cx: &mut impl Context<Self>) {
         let outcome = match action {
             // In particular, `Lift` must not write `Cell::Recovered` to an ordinary store, which older
@@ -45,11 +61,11 @@ impl Engine {
             _ if self.start_hold == StartHold::NeverRecovered => Err(Refusal::NotHeld),
             HoldAction::Cancel(key) => self.change(&key, cx, Self::cancel_held),
             HoldAction::Release(key) => self.change(&key, cx, Self::release),
-            HoldAction::ReleaseUpTo(last) => {
-                let sagas = self.release_up_to(last, cx);
-                return cx.notify(Notice::Listed { id, sagas });
-            }
+            HoldAction::Removed(_) => Err(Refusal::InvalidRemedy),
             HoldAction::Lift => {
+                if self.holds_starts() {
+                    self.record_lift(cx);
+                }
                 self.start_hold = StartHold::Lifted;
                 self.persist_floors(cx);
                 return cx.notify(Notice::Listed { id, sagas: Vec::new() });
@@ -148,18 +164,6 @@ impl Engine {
         let is_renewed = |step: &StepId| !matches!(plan.work(*step), Some(Work::Sleep(_)));
         let renewed = plan.definition.all_steps().iter().filter(is_renewed).collect();
         Ok(Some(Event::Released { at: self.clock.now, renewed }))
-    }
-
-    fn release_up_to(&mut self, last: SagaId, cx: &mut impl Context<Self>) -> Vec<Arc<Workflow>> {
-        let releases = self.troubled.range(..=last).filter_map(|id| Some((*id, self.release(*id).ok()??)));
-        let releases: Vec<_> = releases.take(RELEASES_PER_STEP).collect();
-        let mut released = Vec::new();
-        for (id, event) in releases {
-            self.record(id, event, cx);
-            self.advance(id, cx);
-            released.extend(self.sagas.get(&id).map(|saga| Arc::clone(&saga.state)));
-        }
-        released
     }
 }
 

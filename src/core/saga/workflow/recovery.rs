@@ -13,12 +13,15 @@ use crate::durable::{
 use crate::id::{CellId, ClusterId};
 use crate::machine::Context;
 use crate::saga::{Canonicalized, EPOCH, Event as Progress, MAX_STEPS, SagaId};
+use crate::versions::CHILDREN_LEVEL;
 
 /// The cell that holds [`Cell::IdFloor`], [`Cell::Floors`] or [`Cell::Recovered`]. We leave cells 1 and 2 to
 /// `Orchestrator`, so that recovery can recognize an orchestrator's store.
 const ID_FLOOR: CellId = CellId(3);
 /// The cell of [`Cell::Time`].
 const TIME: CellId = CellId(4);
+/// The cell of [`Cell::Lifted`].
+const LIFTED: CellId = CellId(5);
 
 /// The value of a durable cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -53,6 +56,8 @@ pub enum Cell {
         /// Whether new sagas are [held](super::Status::Held).
         holds_starts: bool,
     },
+    /// The time at which the hold on starts was [lifted](super::HoldAction::Lift). On Raft, it needs level 3.
+    Lifted(WallTime),
 }
 
 /// An entry of the log.
@@ -171,6 +176,15 @@ impl Engine {
         if self.clock.now > self.recorded_time.max(saga.state.started_at).after(TOLERANCE) {
             self.recorded_time = self.clock.now;
             cx.persist(Record::Put { cell: TIME, value: Cell::Time(self.recorded_time) });
+        }
+    }
+
+    /// Notes that the hold on starts is lifted now. While an older release may lead, which could not read the
+    /// cell, only this engine knows the time.
+    pub(super) fn record_lift(&mut self, cx: &mut impl Context<Self>) {
+        self.lifted_at = Some(self.clock.now);
+        if self.level >= CHILDREN_LEVEL {
+            cx.persist(Record::Put { cell: LIFTED, value: Cell::Lifted(self.clock.now) });
         }
     }
 
@@ -369,6 +383,7 @@ impl Recover for Engine {
         };
         engine.archive = Archive::recover(stored, id_floor, next_block)?;
         engine.recorded_time = read_cell!(stored, TIME, Cell::Time(at) => at).unwrap_or_default();
+        engine.lifted_at = read_cell!(stored, LIFTED, Cell::Lifted(at) => at);
         engine.id_floor = id_floor;
         engine.next_id = engine.id_floor;
         let mut orphans = BTreeSet::new();

@@ -220,7 +220,8 @@ impl Engine {
         let plan = run_plan.get(&self.config).ok_or(Refusal::UnknownPlan)?;
         self.config.check_room((&key, &plan.outline), None, &input)?;
         self.check_size(None, &input)?;
-        if self.archive_bytes() >= self.config.max_archive_bytes {
+        // The archive cannot shrink during the hold, and the operator must start the lost sagas to end it.
+        if self.archive_bytes() >= self.config.max_archive_bytes && !self.holds_starts() {
             self.archive_pressure = ArchivePressure::Rejecting;
             return Err(Refusal::Full { limit: self.config.max_archive_bytes });
         }
