@@ -118,7 +118,9 @@ impl Replicated for Engine {
 
     fn size_bytes(record: &RecordOf<Self>) -> usize {
         let entries = record.appended().map(|(_, entry)| match entry {
-            workflow::Entry::Saga(saga) | workflow::Entry::Held(saga) => saga.entry_bytes(),
+            workflow::Entry::Saga(saga) | workflow::Entry::Held(saga) | workflow::Entry::Child(saga) => {
+                saga.entry_bytes()
+            }
             workflow::Entry::Block(block) => block.entry_bytes(),
             workflow::Entry::Event(_, Event::Done(_, value) | Event::Signalled(_, value)) => value.len(),
             workflow::Entry::Event(_, Event::Refused(..) | Event::Failed(..)) => MAX_NAME_BYTES,

@@ -11,7 +11,8 @@
 //! | later, to | use |
 //! |---|---|
 //! | set the timeout and the retries of a step | [`Policy`] |
-//! | poll, or await another saga | [`Failure::not_yet`], [`Sagas::wake`], [`Step::sagas`] |
+//! | start a child saga | [`Saga::child`] |
+//! | poll another system | [`Failure::not_yet`], [`Sagas::wake`] |
 //! | find and resolve stuck sagas | [`Sagas::list`], [`Filter`], [`StepReport`], [`Resolution`] |
 //! | recover a cluster from its last disk (experimental) | `Setup::recover`, [`Status::Held`] |
 //! | monitor a node | [`SagaStatistics`], [`StepStatistics`] |

@@ -7,10 +7,12 @@
 // | service | `service.rs` | |
 // | choreography | `choreography.rs` | `participant.rs` |
 // | engine | `commands.rs`, `retention.rs`, `clocks.rs`, `lanes.rs`, `overload.rs`, `records.rs`, `functions.rs` | `reference.rs`, `store.rs`, `plans.rs`, `fixture.rs` |
+// | children | `children.rs` | |
 // | disaster recovery | `holds.rs`, `disasters.rs`, `founding.rs` | `shop.rs` |
 // | gateway | `gateway.rs`, `handovers.rs`, `survival.rs`, `origins.rs` | `callers.rs`, `succession.rs`, `group.rs` |
 
 mod callers;
+mod children;
 mod choreography;
 mod clocks;
 mod commands;
@@ -55,6 +57,7 @@ pub(super) const GENERATORS: &[Generator] = &[
     overload::GENERATOR,
     records::GENERATOR,
     functions::GENERATOR,
+    children::GENERATOR,
     holds::GENERATOR,
     disasters::GENERATOR,
     founding::GENERATOR,

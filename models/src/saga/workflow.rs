@@ -6,6 +6,7 @@
 // | `properties.rs` | the ghost state and the safety properties |
 // | `functions.rs` | the application's side: functions that outlive their timeouts |
 // | `scheduling.rs` | lanes, items and the archive; liveness |
+// | `children.rs` | a parent and its child |
 // | `polling.rs` | steps that answer "not yet", and their wakes |
 // | `wrong_clock.rs` | a wall clock that is set back |
 // | `on_raft.rs` | the engine on two replicas |
@@ -15,6 +16,7 @@
 // | `fuzz.rs` | fuzz targets: one engine with arbitrary inputs or disks, and a whole world |
 
 pub(super) mod check;
+mod children;
 mod functions;
 pub mod fuzz;
 // `first.rs` has no features, and does not compile this world.

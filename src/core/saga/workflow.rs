@@ -17,6 +17,8 @@
 //!   were running are counted. Each such restart also uses up an attempt.
 //! - **A step may poll without a limit**: see [`Returned::NotYet`] and [`Command::wake`].
 //! - **A signal or its deadline wins, never both.** Sleeps and deadlines are recorded as wall-clock times, and survive restarts.
+//! - **A step starts at most one [child](Work::Child), and its result stays valid.** Once the child has done all its steps, only the
+//!   compensation of its parent undoes it.
 //! - **The end of a saga that was given up names its remaining effects.**
 //! - **A saga runs only under the plan with which it began.** Without that plan, it is paused.
 //! - **A value that cannot be read pauses its saga**, and costs no attempt and no restart: see [`Returned::Unreadable`].
@@ -63,6 +65,8 @@
 // | `decide.rs` | which event follows from a state |
 // | `execution.rs` | calls, their answers, and the times at which sagas need attention (alarms) |
 // | `polling.rs` | steps that answer "not yet", and waking them early |
+// | `children.rs` | starts children, and decides what follows for a parent from its child, and the reverse |
+// | `family.rs` | the keys of children, and the index of parents and children |
 // | `lanes.rs`, `queue.rs` | a queue for each step, and which waiting step is called next |
 // | `failures.rs` | the errors of steps, and the sagas that retry them |
 // | `succession.rs` | on Raft: calls during a leadership transfer, and after an election |
@@ -77,11 +81,13 @@ mod api;
 pub(crate) mod archive;
 mod block;
 pub(crate) mod calls;
+mod children;
 mod clock;
 mod config;
 mod decide;
 mod execution;
 pub(crate) mod failures;
+mod family;
 mod hold;
 mod items;
 pub(crate) mod lanes;
@@ -119,6 +125,7 @@ pub use state::{Event, Outline, Status, StepState, Workflow};
 use archive::{Archive, ArchivePressure};
 use clock::Clock;
 use config::{RunPlan, RunPlans};
+use family::Families;
 use hold::StartHold;
 use lanes::Lanes;
 
@@ -169,10 +176,11 @@ pub struct Engine {
     /// changes.
     armed: Option<(WallTime, SagaId)>,
     /// The sagas in `sagas` that have ended, ordered by the time of their end. They move to the archive in
-    /// this order.
+    /// this order. A child is added only once its parent has ended too.
     ended: BTreeSet<(WallTime, SagaId)>,
     /// The sagas that are stuck, paused or held.
     troubled: BTreeSet<SagaId>,
+    families: Families,
     archive: Archive,
     archive_pressure: ArchivePressure,
     start_hold: StartHold,
@@ -263,6 +271,7 @@ impl Engine {
             armed: None,
             ended: BTreeSet::new(),
             troubled: BTreeSet::new(),
+            families: Families::default(),
             archive: Archive::default(),
             archive_pressure: ArchivePressure::Normal,
             start_hold: StartHold::NeverRecovered,
@@ -285,7 +294,7 @@ impl Engine {
     /// `running_calls` are accurate only from the first request on.
     #[must_use]
     pub fn open_sagas(&self) -> usize {
-        self.sagas.len().saturating_sub(self.ended.len())
+        self.sagas.len().saturating_sub(self.ended.len()).saturating_sub(self.families.pinned.len())
     }
 
     /// The number of sagas that are stuck, paused or held.

@@ -1,5 +1,6 @@
 //! Defines a saga from named functions, and erases their types.
 
+mod child;
 mod options;
 
 use core::any::{Any, TypeId, type_name};
@@ -51,6 +52,7 @@ pub(super) struct DefinedStep {
     pub(super) forward: Option<Function>,
     pub(super) undo: Option<Function>,
     count_items: Option<CountItems>,
+    child: Option<Arc<Defined>>,
     #[cfg(feature = "saga-json")]
     pub(super) complete: super::json::Complete,
 }
@@ -275,7 +277,7 @@ impl<I: Value> Saga<I> {
     }
 
     fn add_without_undo<T: Value>(self, name: &str, work: Work, forward: Option<Function>) -> Self {
-        let is_behind = self.defined.steps.iter().any(|step| step.plan.kind == Kind::Pivot);
+        let is_behind = self.defined.has_pivot();
         self.add::<T>(
             name,
             if is_behind { Kind::Retriable } else { Kind::Compensatable },
@@ -306,6 +308,7 @@ impl<I: Value> Saga<I> {
             forward,
             undo,
             count_items: None,
+            child: None,
             #[cfg(feature = "saga-json")]
             complete: super::json::complete::<T>,
         });
@@ -367,6 +370,7 @@ impl Defined {
             self.deadline,
             self.steps.iter().map(|step| step.plan.clone()).collect(),
         )
+        .map_err(|error| self.explain_pivot(error))
     }
 
     fn position(&self, name: &str) -> Option<StepId> {

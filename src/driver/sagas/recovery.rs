@@ -126,6 +126,9 @@ impl Sagas {
     /// Lets a held saga continue. **First record what the other systems have done for it**, or it may repeat
     /// a step, or compensate an order that is paid.
     ///
+    /// A parent is released together with its children, so record their findings first. Releasing a child of a
+    /// held parent fails with [`BelongsToParent`](super::Refusal::BelongsToParent).
+    ///
     /// Its deadline and the timeouts of its signals start again. For a saga that is not held, this changes
     /// nothing.
     pub fn release(&self, key: &str) -> Reply<Report> {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::definition::{Catalog, decode};
 use super::{Error, Status, Value};
 use crate::internal::saga::NOT_YET;
-use crate::saga::workflow::{StepState, Workflow};
+use crate::saga::workflow::{StepState, Work, Workflow};
 use crate::saga::{Action, Cause, SagaId, StepId, StepSet};
 
 /// The durable state of a saga at one moment. It displays as a line for an operator.
@@ -40,7 +40,7 @@ pub struct StepReport {
 pub enum StepStatus {
     /// It has not begun, or waits for its turn.
     Pending,
-    /// It waits for its next attempt, for its signal, or for the end of its sleep or pause.
+    /// It waits for its next attempt, for its signal or its child, or for the end of its sleep or pause.
     Waiting,
     /// Its function runs.
     Running,
@@ -147,6 +147,22 @@ impl Report {
         Some(self.saga.call_key(self.saga.step_named(name)?, action))
     }
 
+    /// The key of the saga that has started this one as its [child](super::Saga::child).
+    #[must_use]
+    pub fn parent_key(&self) -> Option<&str> {
+        self.saga.parent_key()
+    }
+
+    /// The key under which the step `name` starts its [child](super::Saga::child), or has started it. Name an item as `stay[2]`.
+    /// `None` if the saga has no such step, or if its definition shows that the step starts no child.
+    #[must_use]
+    pub fn child_key(&self, name: &str) -> Option<String> {
+        let step = self.saga.step_named(name)?;
+        let starts_child =
+            self.catalog.step_named(&self.saga, name).is_none_or(|step| step.plan.work == Work::Child);
+        starts_child.then(|| self.saga.child_key(step))
+    }
+
     /// The steps whose effect exists or may exist. After [`Status::GivenUp`], these are what remains to be cleared up.
     #[must_use]
     pub fn effects(&self) -> Vec<&str> {
@@ -171,8 +187,13 @@ impl Report {
                 StepStatus::Done
             }
             None if state.wakes_at.is_some() => StepStatus::Waiting,
+            None if state.may_have_effect && self.is_child_step(id) => StepStatus::Waiting,
             None => StepStatus::Pending,
         }
+    }
+
+    fn is_child_step(&self, id: StepId) -> bool {
+        self.catalog.step_named(&self.saga, self.name(id)).is_some_and(|step| step.plan.work == Work::Child)
     }
 
     fn names(&self, steps: StepSet) -> Vec<&str> {

@@ -27,7 +27,7 @@ use crate::id::{ClusterId, NodeId};
 #[cfg(feature = "raft")]
 use crate::internal::gateway::{self, Gateway, Submission};
 #[cfg(feature = "raft")]
-use crate::internal::versions::ARCHIVE_LEVEL;
+use crate::internal::versions::{ARCHIVE_LEVEL, CHILDREN_LEVEL};
 use crate::saga::workflow::{Config, Engine, Request};
 use crate::wire::Encoding;
 
@@ -95,6 +95,7 @@ pub struct Setup {
     pub encoding: Encoding,
     /// As [`Member::max_level`](crate::on_raft::Member::max_level). At 0, a replicated store remains readable for releases without
     /// levels. Below 2, only its leader accepts requests, and no store, replicated or not, moves ended sagas to its archive.
+    /// Below 3, no saga starts a [child](Saga::child).
     #[cfg(feature = "raft")]
     pub max_level: u8,
     /// The timeouts and limits of Raft, once the setup is [replicated](Self::replicated).
@@ -155,7 +156,7 @@ impl Setup {
 
     network_methods!();
 
-    /// Registers a definition. Register each version that has sagas in progress.
+    /// Registers a definition, and its [children](Saga::child). Register each version that has sagas in progress.
     #[must_use]
     pub fn with<I>(mut self, saga: &Saga<I>) -> Self {
         self.definitions.push(saga.defined.clone());
@@ -253,13 +254,24 @@ impl Setup {
     pub(super) fn catalog(&self) -> Result<Catalog, ConfigError> {
         let mut config = self.config.clone();
         config.cluster = self.options.identity.cluster;
-        config.plans = self.definitions.iter().map(Defined::plan).collect::<Result<_, _>>()?;
+        let definitions = Defined::with_children(&self.definitions)?;
+        config.plans = definitions.iter().map(Defined::plan).collect::<Result<_, _>>()?;
         crate::internal::saga::set_adaptive_values(&mut config);
         // A store without replicas has no feature level to negotiate. So apply `max_level` by turning the
         // archive off, which keeps the store readable for older releases.
         #[cfg(feature = "raft")]
         if self.raft.is_none() && self.max_level < ARCHIVE_LEVEL {
             config.sagas_per_block = 0;
+        }
+        #[cfg(feature = "raft")]
+        if let Some(parent) = definitions.iter().find(|defined| defined.children().next().is_some()) {
+            crate::internal::require!(
+                self.raft.is_some() || self.max_level >= CHILDREN_LEVEL,
+                "max_level",
+                "is {}, but the children of {:?} need {CHILDREN_LEVEL}: raise it",
+                self.max_level,
+                parent.name
+            );
         }
         if config.sagas_per_block > 0 {
             config.sagas_per_block =
@@ -274,7 +286,7 @@ impl Setup {
         Ok(Catalog {
             format: Mutex::new(if awaits_level { Format::Unknown } else { Format::Configured }),
             config: Arc::new(config),
-            definitions: self.definitions.clone(),
+            definitions,
             encoding: self.encoding,
             name_bytes: self.name_bytes(),
             runs_sagas: true,

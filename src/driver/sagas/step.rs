@@ -111,7 +111,8 @@ impl<I: Value> Step<I> {
     }
 
     /// The idempotency key: pass it to the system that has the effect. It is the same for all calls of this step. Its
-    /// compensation has another one, so a refund is not taken for a repetition of the charge. It has at most 42 characters.
+    /// compensation has another one, so a refund is not taken for a repetition of the charge. It has at most 42 characters,
+    /// and up to 3 more for each ancestor of a child.
     ///
     /// Switch a compensation from [`step_key`](Self::step_key) to this key only with a new [version](super::Saga::version): a
     /// compensation that is repeated under another key takes effect twice.
@@ -133,17 +134,17 @@ impl<I: Value> Step<I> {
         self.invocation.call.step_key()
     }
 
-    /// The key under which the saga was started.
+    /// The key under which the saga was started. For a child, see [`Report::child_key`](super::Report::child_key).
     #[must_use]
     pub fn key(&self) -> &str {
         &self.invocation.call.saga.key
     }
 
-    /// A weak handle of the node that runs this step, for example to start a child saga. Neither it nor its clones keep the node running.
+    /// A weak handle of the node that runs this step, for example to signal another saga. Neither it nor its clones keep the node running.
     ///
     /// A function that waits in [`Sagas::run`] or [`Sagas::wait`] keeps occupying one of the slots for
-    /// concurrent calls, and its timeout applies. So for a slow child, read its report and answer
-    /// [`Failure::not_yet`]. Never call [`Sagas::join`] in a step: it waits for that step.
+    /// concurrent calls, and its timeout applies. To start a saga and wait for it, use
+    /// [`Saga::child`](super::Saga::child). Never call [`Sagas::join`] in a step: it waits for that step.
     ///
     /// # Errors
     /// [`Error::Stopped`], if the node has no handle left. During a stop, each request fails with that error too.

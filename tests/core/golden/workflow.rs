@@ -57,6 +57,23 @@ fn workflow_holds() {
     same_values("workflow-hold", &entries);
 }
 
+/// The form of a child's key and its definition are its link to the parent, and decide its call keys.
+#[test]
+fn workflow_children() {
+    let parent = workflow();
+    let mut child = workflow();
+    child.key = parent.child_key(StepId(0)).into();
+    child.progress.definition = saga::DefinitionId(1);
+    assert_eq!(&*child.key, "order-17/wait/ffffffffffffffff-300-0");
+    assert_eq!(child.parent_key(), Some("order-17"));
+    assert_eq!(child.call_key(StepId(2), saga::Action::Undo), "ffffffffffffffff-300-0-2-c");
+    let started = Entry::Event(SagaId(300), Event::ChildStarted(StepId(2)));
+    same_values("workflow-child", &[("child", Entry::Child(child.into())), ("started", started)]);
+    let step = PlanStep::new("stay", Kind::Compensatable, Work::Child, vec![]);
+    let plan = Plan::new("trip", Version(3), None, vec![step]).unwrap();
+    same_values("workflow-child-plan", &[("fingerprint", plan.definition().fingerprint())]);
+}
+
 #[test]
 fn workflow_archive() {
     let mut shape = workflow();

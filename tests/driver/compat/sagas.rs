@@ -69,6 +69,8 @@ type Calls = BTreeSet<(String, String)>;
 struct Systems {
     calls: Mutex<Calls>,
     are_repaired: AtomicBool,
+    /// Whether a blocked call answers "not yet", so that its node can stop.
+    polls: bool,
 }
 
 impl Systems {
@@ -88,6 +90,11 @@ impl Systems {
         step.key() == key && !self.are_repaired.load(Ordering::SeqCst)
     }
 
+    fn await_repair(&self, step: &Step<Order>, key: &str) -> Result<(), Failure> {
+        wait_until("the repair", || self.polls || !self.blocks(step, key));
+        if self.blocks(step, key) { Err(Failure::not_yet(Duration::ZERO)) } else { Ok(()) }
+    }
+
     fn reserve(&self, step: &Step<Order>) -> Result<String, Failure> {
         self.record(step, "reserve");
         Ok(format!("{} lamps", step.input.lamps))
@@ -95,13 +102,12 @@ impl Systems {
 
     fn release(&self, step: &Step<Order>, reservation: Option<String>) -> Result<(), Failure> {
         self.record(step, &format!("release {}", reservation.unwrap_or_default()));
-        wait_until("the repair", || !self.blocks(step, "compensating"));
-        Ok(())
+        self.await_repair(step, "compensating")
     }
 
     fn charge(&self, step: &Step<Order>) -> Result<u32, Failure> {
         self.record(step, "charge");
-        wait_until("the repair", || !self.blocks(step, "mid-step"));
+        self.await_repair(step, "mid-step")?;
         if step.input.has_valid_card { Ok(step.input.lamps * 100) } else { Err(Failure::refused("expired")) }
     }
 
@@ -238,7 +244,7 @@ fn write_with_block(fixture: &Fixture, deployment: Deployment) {
         setup.create(directory).unwrap();
     });
     if let Deployment::ThreeNodes = deployment {
-        wait_until("level 2", || shop.nodes.iter().all(|node| node.cluster().health().status.level == 2));
+        wait_until("level 2", || shop.nodes.iter().all(|node| node.cluster().health().status.level >= 2));
     }
     write_orders(fixture, &shop);
 }
@@ -373,6 +379,38 @@ fn sagas_of_0_1_4_on_three_nodes_finish() {
     let (_exclusive, fixture) =
         Fixture::unpack("02338dec/sagas-replicated", |it| write_with_block(it, Deployment::ThreeNodes));
     assert_sagas_finish_with_block(&fixture, Deployment::ThreeNodes);
+}
+
+/// Each node first stays at level 2, where it writes what 0.1.4 writes. Then one after another restarts without that limit.
+#[test]
+fn sagas_of_0_1_4_finish_after_a_rolling_upgrade() {
+    let (_exclusive, fixture) =
+        Fixture::unpack("02338dec/sagas-replicated", |it| write_with_block(it, Deployment::ThreeNodes));
+    let systems = Arc::new(Systems { polls: true, ..Systems::default() });
+    let saga = definition(&systems);
+    let network = Network::new();
+    let open = |me, max_level| {
+        let mut setup = Setup::new().with(&saga).replicated(CLUSTER, me, Network::addresses(&NODES));
+        setup.config.retention = CENTURIES;
+        setup.config.max_restarts = u16::MAX;
+        setup.max_level = max_level;
+        setup.raft.as_mut().unwrap().disk_timeout = PATIENCE;
+        network.attach(&mut setup.options);
+        setup.open(fixture.store(me)).unwrap()
+    };
+    let mut shop = Shop { nodes: NODES.map(|me| open(me, 2)).into(), saga: saga.clone(), systems };
+    let level = |node: &Sagas| node.cluster().health().status.level;
+    for (at, me) in NODES.into_iter().enumerate() {
+        assert_eq!(shop.list(), STORED);
+        assert!(shop.nodes.iter().all(|node| level(node) <= 2));
+        shop.nodes[at].shutdown();
+        ok(shop.nodes[at].join_async());
+        shop.nodes[at] = open(me, u8::MAX);
+    }
+    wait_until("level 3", || shop.nodes.iter().all(|node| level(node) == 3));
+    finish_orders(&shop);
+    shop.stop();
+    assert_calls(&fixture, &shop);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use quorate::driver::sagas::{Failure, Setup, Step};
 use quorate::id::{ClusterId, NodeId};
 use tempfile::tempdir;
 
-use crate::{HOUR, eventually, needs_operator, ok, outcome, refusal, stop};
+use crate::{HOUR, eventually, ok, outcome, refusal, stop};
 
 include!("runbook.rs");
 
@@ -169,7 +169,7 @@ fn the_runbook_charges_once_and_releases_no_paid_order() {
     let is_lost = |key: &str| stored.iter().all(|old| old.key() != key);
     let (paid, input) =
         table.iter().find(|(key, _)| is_lost(key) && books.look_up(key).payment.is_some()).unwrap();
-    assert_eq!(needs_operator(sagas.run(&order, paid, input)).status(), Status::Held);
+    assert_eq!(ok(sagas.start(&order, paid, input)).status(), Status::Held);
     assert_eq!(refusal(sagas.cancel(paid)), Refusal::Held);
     assert_eq!((sagas.statistics().calls, sagas.statistics().holds_starts), (0, Some(true)));
 

@@ -10,12 +10,15 @@ mod failures;
 #[path = "../sagas/fixture.rs"]
 mod fixture;
 mod handover;
+mod holds;
 mod isolation;
 mod outages;
 mod plans;
+mod polled_children;
 mod polling;
 mod replicated;
 mod shop;
+mod single_calls;
 mod stopped;
 mod timeouts;
 mod versions;

@@ -247,7 +247,7 @@ impl Workload for Callers {
             Notice::Replica(on_raft::Notice::Full { request }) if request.command != Command::Tick => {
                 self.send_to_engine(me, request.command, now);
             }
-            Notice::Replica(_) => {}
+            Notice::Replica(_) | Notice::YieldDeferred { .. } => {}
         }
         Ok(())
     }

@@ -72,6 +72,7 @@ impl Application<Gateway> for Callers {
                 assert!(self.waits.remove(&(me, *id)), "nobody waits for {id} at {me}");
                 assert!(saga.as_ref().is_none_or(|saga| saga.id == *id && !is_moving(saga)), "{saga:?}");
             }
+            Notice::YieldDeferred { .. } => {}
             Notice::Stopped => {
                 assert!(self.requests.values().all(|open| open.node != me), "{me} stops before its replies");
                 self.stopped.push(me);

@@ -28,6 +28,7 @@ const KEY: &str = "a";
 /// throughout, and the saga must be able to complete.
 ///
 /// A step with items runs for two, such as `reserve[0]` and `reserve[1]`. A condition is true or false. Rates are ignored.
+/// A step that starts a child is checked as one call, so check the child's plan separately.
 /// A plan does not show which functions answer "not yet", so name them with [`polling`](Self::polling).
 ///
 /// Your functions are not called. A retry has no backoff, no operator resolves a stuck step, and each request waits until earlier
@@ -54,10 +55,13 @@ impl PlanCheck {
             Err(error) => panic!("INVALID: {error}"),
         };
         let items: Vec<u32> = plan.steps().iter().filter_map(|step| step.items.map(|_| ITEMS)).collect();
-        let steps = match plan.with_items(&items) {
+        let mut steps = match plan.with_items(&items) {
             Ok(run) => run.steps().to_vec(),
             Err(refusal) => panic!("INVALID: {refusal}"),
         };
+        for step in steps.iter_mut().filter(|step| step.work == Work::Child) {
+            step.work = Work::Call;
+        }
         let Config { max_restarts, max_calls, .. } = Config::new(ClusterId(1), Vec::new(), 0);
         let workflow = WorkflowSpec {
             script: script(name, version, &steps),

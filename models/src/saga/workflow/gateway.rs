@@ -313,7 +313,7 @@ impl Pair {
                 self.running = Some((node, call.answer(Returned::Done([].into()))));
                 return ensure(!replace(&mut self.was_called, true), ONE_CALL);
             }
-            Notice::Replica(_) | Notice::Stopped => return Ok(()),
+            Notice::Replica(_) | Notice::Stopped | Notice::YieldDeferred { .. } => return Ok(()),
             Notice::Reply(workflow::Notice::Accepted { .. }) => (Caller::Asking, Caller::Waiting),
             Notice::Failed { failure: Failure::Unknown, .. } => (Caller::Asking, Caller::Uncertain),
             Notice::Reply(_) | Notice::Failed { .. } => (Caller::Asking, Caller::Rejected),

@@ -9,7 +9,7 @@ use quorate::saga::workflow::{Command, PlanStep, Remedy, StepCondition, Work};
 use quorate::saga::{StepId, Version};
 
 use super::functions::FunctionsSpec;
-use super::{BAD_VALUES, NAME, TICK, WorkflowSpec, on_raft, scheduling, wrong_clock};
+use super::{BAD_VALUES, NAME, TICK, WorkflowSpec, children, on_raft, scheduling, wrong_clock};
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::world::Limits;
 
@@ -52,6 +52,7 @@ pub(in crate::saga) fn add_worlds(protocol: Protocol) -> Protocol {
             "a saga that moves to the archive, and whose key is used again",
             scheduling::archive,
         )
+        .world("children", "a parent, and a child with a deadline; either is cancelled", children::world)
         .world("wrong-clock", "a clock that is set back during a sleep and a backoff", wrong_clock::world)
         .world("workflow-on-raft", "a workflow on two replicas, either of which may lead", on_raft::world)
         .liveness("workflow-settles", "a workflow that only its own alarms wake", scheduling::settles)

@@ -155,7 +155,7 @@ pub enum Command {
 pub enum HoldAction {
     /// As [`Command::Cancel`], for the held saga with this key. The saga stays held.
     Cancel(Arc<str>),
-    /// Lets the saga with this key continue, if it is held.
+    /// Lets the saga with this key continue, if it is held, together with its children.
     Release(Arc<str>),
     /// Always refused. An earlier release may still send it, and the variants keep their numbers on the wire.
     #[doc(hidden)]
@@ -298,6 +298,18 @@ pub enum Returned {
     /// The function has sent nothing, for this reason, so this call has had no effect. It is called again after a backoff that grows
     /// with the number of its calls. This costs no attempt, not even in a step that runs [at most once](super::PlanStep::is_at_most_once).
     NotSent(Arc<str>),
+    /// The answer of a step that [starts a child](super::Work::Child): which saga to start. If the child is too large, the step is
+    /// refused.
+    Child {
+        /// The name of the child's plan.
+        name: Arc<str>,
+        /// The version of that plan.
+        version: Version,
+        /// The child's input.
+        input: Arc<[u8]>,
+        /// As in [`Command::StartWithItems`].
+        items: Vec<u32>,
+    },
 }
 
 /// A call of a step or of its compensation.
@@ -316,7 +328,8 @@ pub struct Call {
 
 impl Call {
     /// The [call key](Self::call_key) of the step, also during its compensation. Never send it as the idempotency key of a
-    /// compensation. It has at most 40 characters: digits, `a` to `f`, and `-`.
+    /// compensation. It has at most 40 characters: digits, `a` to `f`, and `-`. In a child, it extends the key
+    /// of the parent's step by up to 3 characters.
     #[must_use]
     pub fn step_key(&self) -> String {
         self.saga.call_key(self.step, Action::Do)
@@ -432,6 +445,9 @@ pub enum Refusal {
     /// In a held saga, another step must be recorded first: one that this step waits for or, for a
     /// compensation, one that waits for this step.
     OutOfTurn,
+    /// The saga is a child, and its parent decides. A held child is released with its parent. A child that has done all its steps
+    /// cannot be given up while its parent runs forward.
+    BelongsToParent,
 }
 
 impl fmt::Display for Refusal {
@@ -464,7 +480,8 @@ impl fmt::Display for Refusal {
             }
             Self::Held => "the saga is held after a recovery: try again once an operator has released it",
             Self::NotHeld => "the saga is not held, or the cluster does not come from a recovery",
-            Self::OutOfTurn => "another step comes first: record steps in their order, and compensations in reverse order",
+            Self::BelongsToParent => "the saga is a child: release, cancel or give up its parent instead",
+            Self::OutOfTurn => "another step comes first: record steps in their order, compensations in reverse order, and a child before its parent",
         })
     }
 }

@@ -35,9 +35,10 @@ pub struct Config {
     pub nonce: u64,
     /// How long a saga and its key are retained after its end.
     pub retention: Duration,
-    /// The most sagas outside the archive: open ones, and ended ones that wait for a block. At this limit new sagas are refused.
+    /// The most sagas outside the archive: open ones, and ended ones that wait for a block. At this limit new sagas are refused,
+    /// except for children, so that an accepted parent can finish. Allow memory for the children that open parents have yet to start.
     pub max_sagas: usize,
-    /// New sagas are refused while the archive of ended sagas has this many bytes. It is in memory and on disk. A saga takes its
+    /// New sagas, other than children and held ones, are refused while the archive of ended sagas has this many bytes. It is in memory and on disk. A saga takes its
     /// key, its input, its results and its errors, and about 100 bytes more.
     ///
     /// That figure is for three steps. Each further step adds 6 bytes, and sagas that differ in their items or retries pack less
@@ -181,6 +182,15 @@ pub(super) struct RunPlan {
 impl RunPlan {
     pub(super) fn get<'a>(&'a self, config: &'a Config) -> Option<&'a Plan> {
         self.own.as_deref().or_else(|| config.plans.get(self.index))
+    }
+
+    /// Whether the last step of the configured plan has items.
+    pub(super) fn ends_with_items(&self, config: &Config) -> bool {
+        config
+            .plans
+            .get(self.index)
+            .and_then(|plan| plan.steps().last())
+            .is_some_and(|step| step.items.is_some())
     }
 }
 

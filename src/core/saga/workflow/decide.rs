@@ -6,7 +6,7 @@ use super::clock::Clock;
 use super::lanes::Urgency;
 use super::{Config, Event, Plan, PlanStep, StepState, WallTime, Work, Workflow};
 use crate::saga::attempts::AfterFailure;
-use crate::saga::{Action, Cause, Event as Progress, Kind, StepId};
+use crate::saga::{Action, Cause, Event as Progress, Kind, StepId, StepSet};
 
 /// What has to happen next for one step.
 pub(super) enum Due {
@@ -18,14 +18,22 @@ pub(super) enum Due {
     At(WallTime),
     /// Wait for the answer to the call that is running.
     Answer,
+    /// The step has started its child, which decides it (see `children.rs`).
+    Child,
     /// The step would be called, but the saga is paused.
     Paused,
 }
 
 impl Workflow {
     /// The next event that we can record without waiting for any input, such as a passed deadline, a skipped
-    /// step or the end of the saga.
-    pub(super) fn next_event(&self, plan: &Plan, config: &Config, clock: Clock) -> Option<Event> {
+    /// step or the end of the saga. `started` are the steps that have a child.
+    pub(super) fn next_event(
+        &self,
+        plan: &Plan,
+        config: &Config,
+        clock: Clock,
+        started: StepSet,
+    ) -> Option<Event> {
         if self.ended_at.is_some() {
             return None;
         }
@@ -40,7 +48,7 @@ impl Workflow {
         if self.progress.steps_to_call(&plan.definition).is_empty() && self.stuck().is_empty() {
             return Some(Event::Ended(clock.now));
         }
-        self.due(plan, config, clock).find_map(|(_, due)| match due {
+        self.due(plan, config, clock, started).find_map(|(_, due)| match due {
             Due::Event(event) => Some(event),
             _ => None,
         })
@@ -54,14 +62,19 @@ impl Workflow {
     }
 
     /// The times by which a [lane](super::lanes), the queue for a step, orders this call under overload. The
-    /// call becomes *late* halfway between now and the saga's deadline, and other calls may then overtake it.
+    /// call becomes *late* halfway between now and the `deadline`, and other calls may then overtake it.
     ///
-    /// Returns `None` for calls that must keep their position. Besides calls without a deadline, there are
+    /// Returns `None` for calls that must keep their position. There are
     /// two kinds, for which overtaking would save no work. A step that may already have had an effect needs
     /// its compensation anyway. And once the pivot is called the deadline no longer applies, so that call is
     /// never wasted.
-    pub(super) fn urgency(&self, id: StepId, plan: &Plan, clock: Clock) -> Option<Urgency> {
-        let deadline = self.deadline(plan, clock)?;
+    pub(super) fn urgency(
+        &self,
+        id: StepId,
+        plan: &Plan,
+        deadline: WallTime,
+        clock: Clock,
+    ) -> Option<Urgency> {
         let keeps_place = self.step(id)?.may_have_effect || plan.definition.pivot() == Some(id);
         let late_at = WallTime(clock.now.0.midpoint(deadline.0));
         (!keeps_place).then_some(Urgency { late_at, deadline })
@@ -77,7 +90,8 @@ impl Workflow {
     /// must assume that such a pivot was called. We know better, because we persist each call before we make
     /// it, so we can still compensate the saga.
     pub(super) fn uncalled_pivot(&self, plan: &Plan) -> Option<StepId> {
-        let pivot = plan.definition.pivot().filter(|pivot| plan.work(*pivot) == Some(Work::Call))?;
+        let pivot =
+            plan.definition.pivot().filter(|pivot| plan.work(*pivot).is_some_and(Work::has_function))?;
         if plan.step(pivot)?.is_imported {
             return None;
         }
@@ -91,6 +105,7 @@ impl Workflow {
         plan: &Plan,
         config: &Config,
         clock: Clock,
+        started: StepSet,
     ) -> impl Iterator<Item = (StepId, Due)> {
         self.progress.steps_to_call(&plan.definition).iter().filter_map(move |id| {
             let step = self.step(id)?;
@@ -99,6 +114,15 @@ impl Workflow {
             // undo could overlap with the step, and would not receive the step's result.
             let due = if step.running.is_some() {
                 Due::Answer
+            } else if started.contains(id) && !step.is_refused {
+                Due::Child
+            } else if self.progress.cause.is_some() && defined.work == Work::Child {
+                // Without a child there is nothing to undo, unless an operator has done the step by hand.
+                Due::Event(Event::Progress(if step.result.is_some() {
+                    Progress::Stuck(id)
+                } else {
+                    Progress::Undone(id)
+                }))
             } else if self.progress.cause.is_some() && (!step.may_have_effect || defined.lacks_undo) {
                 Due::Event(Event::Progress(Progress::Undone(id)))
             } else if self.progress.cause.is_none() && self.skips(defined) {
@@ -107,7 +131,7 @@ impl Workflow {
                 Due::Event(self.after_refusal(id, defined.kind, defined.work))
             } else {
                 match defined.work {
-                    Work::Call => self.due_for_call(id, plan, config, clock)?,
+                    Work::Call | Work::Child => self.due_for_call(id, plan, config, clock)?,
                     work => due_for_wait(id, step, work, clock),
                 }
             };
@@ -135,7 +159,7 @@ impl Workflow {
 
     fn after_refusal(&self, id: StepId, kind: Kind, work: Work) -> Event {
         match (self.progress.direction(), kind) {
-            (Action::Do, Kind::Compensatable) if work != Work::Call => {
+            (Action::Do, Kind::Compensatable) if !work.has_function() => {
                 Event::compensate(Cause::DeadlineExceeded)
             }
             // Don't record `Progress::Refused`, which would mark the step as without effect. An earlier

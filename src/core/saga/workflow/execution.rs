@@ -6,11 +6,12 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::decide::Due;
-use super::lanes::{Priority, Waiting};
-use super::{Call, Drain, Engine, Event, Notice, Plan, Returned, WallTime, Workflow};
+use super::lanes::Waiting;
+use super::request::NewSaga;
+use super::{Call, Drain, Engine, Event, Notice, Plan, Returned, WallTime, Work, Workflow};
 use crate::machine::Context;
-use crate::saga::{Action, Event as Progress, Kind, SagaId, StepId};
-use crate::versions::ADAPTIVE_LEVEL;
+use crate::saga::{Action, Event as Progress, Kind, SagaId, StepId, StepSet};
+use crate::versions::{ADAPTIVE_LEVEL, CHILDREN_LEVEL};
 
 /// The most alarms that we handle during one request, so that the event loop is not blocked for long.
 const ALARMS_PER_STEP: usize = 256;
@@ -72,21 +73,31 @@ impl Engine {
         Some((&saga.state, saga.plan.as_ref()?.get(&self.config)?))
     }
 
-    /// Records all events that are due, queues the steps to call, and sets the saga's alarm.
+    /// Advances saga `id`, and then each relative that the changes affect.
     pub(super) fn advance(&mut self, id: SagaId, cx: &mut impl Context<Self>) {
-        let keeps_keys_until = self.keeps_keys_until();
+        self.advance_alone(id, cx);
+        let mut affected = self.affected_relatives(id);
+        while let Some(relative) = affected.pop() {
+            if self.advance_alone(relative, cx) {
+                affected.extend(self.affected_relatives(relative));
+            }
+        }
+    }
+
+    /// Records all events that are due, queues the steps to call, and sets the saga's alarm. Returns whether it
+    /// has recorded an event.
+    fn advance_alone(&mut self, id: SagaId, cx: &mut impl Context<Self>) -> bool {
+        let mut has_changed = false;
         let mut has_settled = false;
-        let saga = loop {
-            let Some(saga) = self.sagas.get_mut(&id) else { return };
-            let plan = saga.plan.as_ref().and_then(|plan| plan.get(&self.config));
-            let event = plan.and_then(|plan| saga.state.next_event(plan, &self.config, self.clock));
-            let Some(event) = event else { break saga };
+        while let Some(event) = self.next_event(id) {
+            has_changed = true;
             has_settled |= matches!(event, Event::Ended(_) | Event::Progress(Progress::Stuck(_)));
             if matches!(event, Event::WaitsUntil(..)) {
                 self.record_time(id, cx);
             }
             self.record(id, event, cx);
-        };
+        }
+        let Some(saga) = self.sagas.get_mut(&id) else { return false };
         saga.end_pause_for_compensation();
         saga.count_retries(&self.config, &mut self.lanes);
         if has_settled {
@@ -97,38 +108,52 @@ impl Engine {
         } else {
             self.troubled.remove(&id);
         }
-        self.ended.extend(saga.state.ended_at.map(|at| (at, id)));
-        let mut alarm =
-            saga.state.ended_at.map(|at| self.clock.end_of(at, self.config.retention).max(keeps_keys_until));
-        let may_run = alarm.is_none() && !saga.state.is_held;
-        if let Some(plan) = saga.plan.as_ref().and_then(|plan| plan.get(&self.config)).filter(|_| may_run) {
-            alarm = saga.state.deadline(plan, self.clock);
-            for (step, due) in saga.state.due(plan, &self.config, self.clock) {
-                match due {
-                    Due::Call if saga.queued.contains(step) => {
-                        if saga.state.is_woken(step) {
-                            self.lanes.promote(&self.config, &saga.state, step);
-                        }
-                    }
-                    Due::Call => {
-                        saga.queued.insert(step);
-                        let urgency = saga.state.urgency(step, plan, self.clock);
-                        self.lanes.push(
-                            &self.config,
-                            &saga.state,
-                            step,
-                            Priority { rank: self.next_id, urgency },
-                        );
-                    }
-                    Due::At(at) => alarm = Some(alarm.map_or(at, |other| other.min(at))),
-                    Due::Event(_) | Due::Answer | Due::Paused => {}
-                }
-            }
-        }
-        if let Some(old) = core::mem::replace(&mut saga.alarm, alarm) {
+        let alarm = match saga.state.ended_at {
+            Some(at) => self.begin_retention(id, at),
+            None => self.queue_due_steps(id),
+        };
+        if let Some(old) = self.sagas.get_mut(&id).and_then(|saga| core::mem::replace(&mut saga.alarm, alarm))
+        {
             self.alarms.remove(&(old, id));
         }
         self.alarms.extend(alarm.map(|at| (at, id)));
+        has_changed
+    }
+
+    /// Lets an ended saga move to the archive, and returns when it expires. A child waits for its parent's end.
+    fn begin_retention(&mut self, id: SagaId, ended_at: WallTime) -> Option<WallTime> {
+        if self.open_parent(id).is_some() {
+            self.families.pinned.insert(id);
+            return None;
+        }
+        self.families.pinned.remove(&id);
+        self.ended.insert((ended_at, id));
+        Some(self.expiry(ended_at))
+    }
+
+    /// Queues the steps of an open saga that are due for a call, and returns the time of its next alarm.
+    fn queue_due_steps(&mut self, id: SagaId) -> Option<WallTime> {
+        let (saga, plan) = self.planned(id).filter(|(saga, _)| !saga.is_held)?;
+        let mut alarm = saga.deadline(plan, self.clock);
+        let mut calls = StepSet::EMPTY;
+        for (step, due) in saga.due(plan, &self.config, self.clock, self.families.started(id)) {
+            match due {
+                Due::Call => calls.insert(step),
+                Due::At(at) => alarm = Some(alarm.map_or(at, |other| other.min(at))),
+                Due::Event(_) | Due::Answer | Due::Child | Due::Paused => {}
+            }
+        }
+        for step in calls.iter() {
+            let priority = self.priority(id, step);
+            let saga = self.sagas.get_mut(&id)?;
+            if !saga.queued.contains(step) {
+                saga.queued.insert(step);
+                self.lanes.push(&self.config, &saga.state, step, priority);
+            } else if saga.state.is_woken(step) {
+                self.lanes.promote(&self.config, &saga.state, step);
+            }
+        }
+        alarm
     }
 
     /// Handles the alarms that are due: advances open sagas, and forgets ended ones whose retention period is
@@ -178,7 +203,7 @@ impl Engine {
             // Check the deadline here too. `ring_alarms` handles only `ALARMS_PER_STEP` alarms at a time, so
             // the deadline may have passed without the compensation having started.
             let is_in_time = saga.deadline(plan, self.clock).is_none_or(|deadline| deadline > self.clock.now);
-            let mut steps = saga.due(plan, &self.config, self.clock);
+            let mut steps = saga.due(plan, &self.config, self.clock, self.families.started(id));
             is_in_time && steps.any(|(other, due)| other == step && matches!(due, Due::Call))
         })
     }
@@ -220,7 +245,14 @@ impl Engine {
         let is_repeatable = || {
             action == saga.progress.direction() && (action == Action::Undo || !self.is_at_most_once(id, step))
         };
-        let event = match returned {
+        let event = match self.fit_to_work(plan.work(step), returned) {
+            Returned::Child { name, version, input, items } => {
+                self.lanes.end((id, step), now);
+                // A deadline that has passed comes first.
+                self.advance(id, cx);
+                self.start_child((id, step), NewSaga { name, version, input, items }, cx);
+                return self.advance(id, cx);
+            }
             Returned::Done(_) | Returned::Unstorable(_) if action == Action::Undo => {
                 Ok(Event::Progress(Progress::Undone(step)))
             }
@@ -259,6 +291,18 @@ impl Engine {
             Err(withdrawal) => self.withdraw((id, step), withdrawal, cx),
         }
         self.advance(id, cx);
+    }
+
+    /// Replaces an answer that does not fit the step's `work`, or that the group cannot record yet.
+    fn fit_to_work(&self, work: Option<Work>, returned: Returned) -> Returned {
+        match (work == Some(Work::Child), &returned) {
+            (true, Returned::Done(_)) => Returned::Mistaken("the step must return a child, not a result".into()),
+            (false, Returned::Child { .. }) => Returned::Mistaken("the step must return a result, not a child".into()),
+            (true, Returned::Child { .. }) if self.level < CHILDREN_LEVEL => Returned::NotSent(
+                "children need level 3: upgrade all nodes, and start them without --stay-at-level or max_level".into(),
+            ),
+            _ => returned,
+        }
     }
 
     /// Finishes a call without counting it as a failed attempt, and pauses the saga or marks the step as

@@ -14,6 +14,10 @@
 //! waiting. Until then the lane is strictly FIFO, so a batch that can meet its deadline completes even while
 //! new sagas arrive.
 //!
+//! The calls of children queue by the age of their family (see `family.rs`), so that old parents finish before
+//! new ones take the capacity. Once a family has had a call, its next one in the queue is never late. Otherwise
+//! each family would get half of its children, and none would complete.
+//!
 //! A step that was woken (see `polling.rs`) goes before all of these. It has something to do, unlike the
 //! many polls that may be queued.
 //!
@@ -28,7 +32,7 @@ use alloc::sync::Arc;
 use core::time::Duration;
 
 use super::queue::{CallClass, CallQueue};
-use super::{CallRate, Config, WallTime, Work, Workflow};
+use super::{CallRate, Config, WallTime, Workflow};
 use crate::saga::{Cause, SagaId, StepId};
 
 /// The most suspects (steps that may be crashing the process) on probation at a time. The next crash then
@@ -70,7 +74,7 @@ impl LaneId {
         let versions = config.plans.iter().enumerate().filter(|(_, plan)| *plan.outline.name == *saga);
         let lanes = versions.filter_map(|(at, plan)| {
             let (step, _) = plan.origin_of(step)?;
-            (plan.work(step)? == Work::Call).then_some((plan.definition.version(), Self { plan: at, step }))
+            plan.work(step)?.has_function().then_some((plan.definition.version(), Self { plan: at, step }))
         });
         lanes.max().map(|(_, lane)| lane)
     }
@@ -102,6 +106,8 @@ struct Lane {
     /// Whether a saga in this lane has missed its deadline since the lane was last empty. If so, late calls
     /// go last.
     is_overloaded: bool,
+    /// The root of the family whose call was last taken in time.
+    last_root: Option<SagaId>,
     calls: usize,
     /// Whether any version of the plan declares this lane's step as at-most-once.
     is_at_most_once: bool,
@@ -129,8 +135,9 @@ pub(super) struct Waiting {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Priority {
     /// Lower ranks go first, and equal ones in the order of their arrival. The rank is the id of the next saga
-    /// at the time when the call is queued.
+    /// at the time when the call is queued or, for a child, the id of its `root`.
     pub(super) rank: SagaId,
+    pub(super) root: Option<SagaId>,
     pub(super) urgency: Option<Urgency>,
 }
 
@@ -341,9 +348,11 @@ impl Lane {
             return Some(woken);
         }
         while let Some(first) = self.queue.pop(CallClass::Ready) {
-            let Priority { rank, urgency } = first.priority;
+            let Priority { rank, root, urgency } = first.priority;
             self.is_overloaded |= urgency.is_some_and(|it| it.deadline <= now);
-            if !self.is_overloaded || urgency.is_none_or(|it| it.late_at > now) {
+            let has_begun = root.is_some() && root == self.last_root;
+            if !self.is_overloaded || has_begun || urgency.is_none_or(|it| it.late_at > now) {
+                self.last_root = root;
                 return Some(first);
             }
             self.queue.push(CallClass::Late, rank, first);

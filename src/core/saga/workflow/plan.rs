@@ -26,6 +26,19 @@ pub enum Work {
     Signal(Duration),
     /// Waits for a signal, at most for this long. Without one the step is done, and has no result.
     OptionalSignal(Duration),
+    /// Starts a child saga, and waits for it. The application is called for the child's input, and answers with
+    /// [`Returned::Child`](super::Returned::Child). The step's result is that of the child's last step, unless that has items.
+    ///
+    /// Compensating the step compensates the child, even if it has done all its steps. So the child of a compensatable step must have no
+    /// pivot. On Raft, the step waits for level 3.
+    Child,
+}
+
+impl Work {
+    /// Whether the engine calls the application for this step.
+    pub(super) const fn has_function(self) -> bool {
+        matches!(self, Self::Call | Self::Child)
+    }
 }
 
 /// A step of a [`Plan`].
@@ -101,6 +114,7 @@ impl PlanStep {
             Work::Sleep(_) => 1,
             Work::Signal(_) => 2,
             Work::OptionalSignal(_) => 3,
+            Work::Child => 4,
         };
         let (test, tested) = match &self.condition {
             None => (0, 0),
@@ -224,10 +238,21 @@ impl Plan {
         require!(step.concurrency != Some(0), "concurrency", "of {name:?} is 0, but must be at least 1");
         let allows_calls = step.rate.is_none_or(|rate| rate.calls > 0);
         require!(allows_calls, "rate", "of {name:?} is 0 calls, but must be at least 1");
-        let needs_calls =
-            step.concurrency.is_some() || step.rate.is_some() || step.is_at_most_once || step.items.is_some();
+        let has_limits = step.concurrency.is_some() || step.rate.is_some() || step.is_at_most_once;
+        if step.work == Work::Child {
+            require!(
+                !has_limits,
+                "steps",
+                "have limits for {name:?}, which starts a child: move them to a step of the child"
+            );
+            require!(
+                !name.contains('/'),
+                "name",
+                "{name:?} has a slash, but is part of its child's key: remove the slash"
+            );
+        }
         require!(
-            step.work == Work::Call || !needs_calls,
+            step.work.has_function() || !(has_limits || step.items.is_some()),
             "steps",
             "have limits or items for {name:?}, which only waits: move them to a step with a function"
         );

@@ -39,6 +39,13 @@ impl Command {
 }
 
 impl Workflow {
+    /// `wakes_at` also holds the end of a backoff after a failure, which is no pause. A wake must not cut that
+    /// short, or frequent wakes could use up all attempts during a brief outage.
+    fn has_pause(&self, step: StepId) -> bool {
+        self.step(step).is_some_and(|state| state.wakes_at.is_some())
+            && self.progress.failed_attempts.get(step) == 0
+    }
+
     pub(super) fn is_woken(&self, step: StepId) -> bool {
         self.step(step).is_some_and(|state| state.wakes_at == Some(WOKEN))
     }
@@ -91,7 +98,7 @@ impl Engine {
         let Some(step) = self.polling_step(id, name) else { return };
         if self.sagas.get(&id).and_then(|saga| saga.state.step(step)?.running).is_some() {
             self.lanes.end((id, step), self.clock.now);
-            self.record(id, Event::Interrupted(step), cx);
+            self.interrupt(id, step, cx);
         }
         self.record(id, Event::Progress(Progress::Stuck(step)), cx);
     }
@@ -99,11 +106,11 @@ impl Engine {
     /// The step `name`, if it is pausing, or is running again after a pause.
     fn polling_step(&self, id: SagaId, name: &str) -> Option<StepId> {
         let (saga, plan) = self.planned(id)?;
-        let step = saga.step_named(name).filter(|step| plan.work(*step) == Some(Work::Call))?;
+        let step = saga.step_named(name).filter(|step| plan.work(*step).is_some_and(Work::has_function))?;
         let state = saga.step(step)?;
         let polls = match state.running {
             Some(action) => action == saga.progress.direction() && state.error.as_deref() == Some(NOT_YET),
-            None => state.wakes_at.is_some() && saga.progress.failed_attempts.get(step) == 0,
+            None => saga.has_pause(step),
         };
         let may_be_stuck = self.level >= ADAPTIVE_LEVEL
             || saga.progress.cause.is_some()
@@ -117,14 +124,13 @@ impl Engine {
     pub(super) fn wake(&self, id: SagaId, name: &[u8]) -> Result<Option<Event>, Refusal> {
         let (saga, plan) = self.planned(id).ok_or(Refusal::UnknownPlan)?;
         let step = str::from_utf8(name).ok().and_then(|name| saga.step_named(name));
-        let step = step.filter(|step| plan.work(*step) == Some(Work::Call)).ok_or(Refusal::UnknownStep)?;
+        let step = step
+            .filter(|step| plan.work(*step).is_some_and(Work::has_function))
+            .ok_or(Refusal::UnknownStep)?;
         let state = saga.step(step).ok_or(Refusal::UnknownStep)?;
         if !saga.progress.steps_to_call(&plan.definition).contains(step) || state.wakes_at == Some(WOKEN) {
             return Ok(None);
         }
-        // `wakes_at` also holds the end of a backoff after a failure. A wake must not cut that short, or
-        // frequent wakes could use up all attempts during a brief outage.
-        let has_pause = state.wakes_at.is_some() && saga.progress.failed_attempts.get(step) == 0;
-        Ok((has_pause || state.running.is_some()).then_some(Event::WaitsUntil(step, WOKEN)))
+        Ok((saga.has_pause(step) || state.running.is_some()).then_some(Event::WaitsUntil(step, WOKEN)))
     }
 }

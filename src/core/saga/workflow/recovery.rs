@@ -76,6 +76,9 @@ pub enum Entry {
     Block(Arc<SagaBlock>),
     /// As [`Saga`](Self::Saga), for a saga that is [held](super::Status::Held).
     Held(Arc<Workflow>),
+    /// As [`Saga`](Self::Saga), for a [child](super::Work::Child). A release without children cannot decode it, and so
+    /// refuses the store instead of running the child on its own. On Raft, it needs level 3.
+    Child(Arc<Workflow>),
 }
 
 impl Engine {
@@ -155,6 +158,7 @@ impl Engine {
     pub(super) fn remove(&mut self, id: SagaId) -> Option<Retained> {
         let saga = self.sagas.remove(&id)?;
         self.keys.remove(&saga.state.key);
+        self.families.remove(id);
         if let Some(at) = saga.alarm {
             self.alarms.remove(&(at, id));
         }
@@ -244,7 +248,7 @@ impl Engine {
         self.journal.restore(index)?;
         let is_held = matches!(entry, Entry::Held(_));
         match entry {
-            Entry::Saga(mut state) | Entry::Held(mut state) => {
+            Entry::Saga(mut state) | Entry::Held(mut state) | Entry::Child(mut state) => {
                 let id = state.id;
                 if state.is_held != is_held {
                     Arc::make_mut(&mut state).is_held = is_held;
@@ -307,7 +311,11 @@ impl Engine {
             self.check_saga(state)?;
             let calls = state.steps_where(|step| step.running.is_some()).len();
             running += calls;
-            let goes_on = calls > 0 || state.is_paused || state.is_held || !queued.is_empty();
+            let goes_on = calls > 0
+                || state.is_paused
+                || state.is_held
+                || !queued.is_empty()
+                || self.waits_for_relative(*id);
             let wakes = alarm.is_some_and(|at| self.alarms.contains(&(at, *id)));
             if self.resumed && self.planned(*id).is_some() && !goes_on && !wakes && state.stuck().is_empty() {
                 return Err("a saga makes no progress, but is not stuck");
@@ -392,6 +400,7 @@ impl Recover for Engine {
             return Err(RecoverError::Inconsistent("the log has events of a saga, but not its state"));
         }
         engine.keys = engine.sagas().map(|saga| (Arc::clone(&saga.key), saga.id)).collect();
+        engine.link_children();
         engine.check().map_err(RecoverError::Inconsistent)?;
         Ok(engine)
     }
@@ -403,6 +412,9 @@ impl Recover for Engine {
         }
         if twin.start_hold != self.start_hold {
             return Err("the durable hold on starts differs");
+        }
+        if !twin.families.has_links_of(&self.families, |parent| self.is_open(parent)) {
+            return Err("the durable links between parents and children differ");
         }
         if twin.archive != self.archive {
             return Err("the durable archive differs");

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use core::ops::Bound;
 
 use super::archive::ArchivePressure;
+use super::config::RunPlan;
 use super::polling::WAKE_SIGNAL;
 use super::{
     Command, Drain, Engine, Event, Filter, MAX_KEY_BYTES, Notice, Refusal, Remedy, Retained, Status, Work,
@@ -14,6 +15,14 @@ use super::{
 use crate::id::RequestId;
 use crate::machine::Context;
 use crate::saga::{Action, Cause, Event as Progress, Kind, SagaId, Version};
+
+/// What a caller or a parent wants to start.
+pub(super) struct NewSaga {
+    pub(super) name: Arc<str>,
+    pub(super) version: Version,
+    pub(super) input: Arc<[u8]>,
+    pub(super) items: Vec<u32>,
+}
 
 impl Engine {
     pub(super) fn on_command(&mut self, command: Command, cx: &mut impl Context<Self>) {
@@ -45,7 +54,7 @@ impl Engine {
             Command::StartWithItems { id, key, name, version, input, items } => match self.saga_of(&key) {
                 Some(saga) if saga.outline.name == name && saga.progress.input == input => (id, Ok(saga.id)),
                 Some(saga) => return cx.notify(Notice::Conflict { id, saga: Arc::clone(saga) }),
-                None => (id, self.start(key, (&name, version), input, items, cx)),
+                None => (id, self.start(key, NewSaga { name, version, input, items }, cx)),
             },
             Command::Get { id, key } => {
                 (id, self.saga_of(&key).map(|saga| saga.id).ok_or(Refusal::UnknownKey))
@@ -176,6 +185,14 @@ impl Engine {
     /// Ends a paused or held saga as given up, without compensating it. This needs no plan, because the
     /// saga's state already shows which steps may have an effect.
     fn abandon(&mut self, key: &str, name: &str, cx: &mut impl Context<Self>) -> Result<SagaId, Refusal> {
+        // The parent may already rely on the result of a finished child, and would complete without its effects.
+        let is_relied_on = |saga: &Arc<Workflow>| {
+            let has_parent = self.open_parent(saga.id).is_some_and(|parent| parent.progress.cause.is_none());
+            has_parent && saga.is_finished() && saga.ended_at.is_none()
+        };
+        if self.saga_of(key).is_some_and(is_relied_on) {
+            return Err(Refusal::BelongsToParent);
+        }
         let saga = self.keys.get(key).and_then(|id| self.sagas.get_mut(id)).ok_or(Refusal::UnknownKey)?;
         let (id, step) = (saga.state.id, saga.state.step_named(name).ok_or(Refusal::UnknownStep)?);
         let (given_up, has_ended) = (saga.state.given_up, saga.state.ended_at.is_some());
@@ -204,40 +221,62 @@ impl Engine {
         Ok(id)
     }
 
-    fn start(
-        &mut self,
-        key: Arc<str>,
-        (name, version): (&str, Version),
-        input: Arc<[u8]>,
-        items: Vec<u32>,
-        cx: &mut impl Context<Self>,
-    ) -> Result<SagaId, Refusal> {
+    fn start(&mut self, key: Arc<str>, new: NewSaga, cx: &mut impl Context<Self>) -> Result<SagaId, Refusal> {
+        if let Some(parent) = self.child_to_restore(&key) {
+            return self.restore_child(parent, new, cx);
+        }
         if !(1..=MAX_KEY_BYTES).contains(&key.len()) {
             return Err(Refusal::InvalidKey { bytes: key.len() });
         }
-        let index = self.config.find(name, version).ok_or(Refusal::UnknownPlan)?;
-        let run_plan = self.run_plans.get(&self.config, index, items)?;
-        let plan = run_plan.get(&self.config).ok_or(Refusal::UnknownPlan)?;
-        self.config.check_room((&key, &plan.outline), None, &input)?;
-        self.check_size(None, &input)?;
+        let plan = self.plan_start(&key, &new)?;
         // The archive cannot shrink during the hold, and the operator must start the lost sagas to end it.
         if self.archive_bytes() >= self.config.max_archive_bytes && !self.holds_starts() {
             self.archive_pressure = ArchivePressure::Rejecting;
             return Err(Refusal::Full { limit: self.config.max_archive_bytes });
         }
-        let id = self.next_id;
-        let next = id.0.checked_add(1).filter(|_| self.sagas.len() < self.config.max_sagas);
-        self.next_id = SagaId(next.ok_or(Refusal::Full { limit: self.config.max_sagas })?);
-        self.journal.credit(input.len());
-        let mut state = Workflow::new(id, self.config.nonce, Arc::clone(&key), plan, input, self.clock.now);
+        if self.sagas.len() >= self.config.max_sagas {
+            return Err(Refusal::Full { limit: self.config.max_sagas });
+        }
+        let mut state = self.new_state(key, new.input, &plan).ok_or(Refusal::UnknownPlan)?;
         // This may be the retry of a start that the lost cluster has already carried out.
         state.is_held = self.holds_starts();
+        Ok(self.insert(state, plan, cx))
+    }
+
+    /// The plan of a new saga, if that saga is within the limits of one saga.
+    pub(super) fn plan_start(&mut self, key: &str, new: &NewSaga) -> Result<RunPlan, Refusal> {
+        let index = self.config.find(&new.name, new.version).ok_or(Refusal::UnknownPlan)?;
+        let run_plan = self.run_plans.get(&self.config, index, new.items.clone())?;
+        let plan = run_plan.get(&self.config).ok_or(Refusal::UnknownPlan)?;
+        self.config.check_room((key, &plan.outline), None, &new.input)?;
+        self.check_size(None, &new.input)?;
+        self.next_id.0.checked_add(1).ok_or(Refusal::Full { limit: self.config.max_sagas })?;
+        Ok(run_plan)
+    }
+
+    /// The first state of the saga that is started next.
+    pub(super) fn new_state(&self, key: Arc<str>, input: Arc<[u8]>, plan: &RunPlan) -> Option<Workflow> {
+        Some(Workflow::new(
+            self.next_id,
+            self.config.nonce,
+            key,
+            plan.get(&self.config)?,
+            input,
+            self.clock.now,
+        ))
+    }
+
+    /// Records a new saga, and advances it.
+    pub(super) fn insert(&mut self, state: Workflow, plan: RunPlan, cx: &mut impl Context<Self>) -> SagaId {
+        let id = state.id;
+        self.next_id = SagaId(id.0.saturating_add(1));
+        self.journal.credit(state.progress.input.len());
+        self.keys.insert(Arc::clone(&state.key), id);
         let state = Arc::new(state);
         let log_index = self.journal.append(id, None, state.entry(), cx);
-        self.sagas.insert(id, Retained::new(state, Some(run_plan), log_index));
-        self.keys.insert(key, id);
+        self.sagas.insert(id, Retained::new(state, Some(plan), log_index));
         self.advance(id, cx);
-        Ok(id)
+        id
     }
 
     /// Runs a command on the saga with this `key`, and records the event that `decide` returns. `decide`

@@ -120,6 +120,8 @@ pub enum Event {
         /// The steps whose backoff or wait for a signal starts again.
         renewed: StepSet,
     },
+    /// The step's call has returned the input of a child, whose [entry](Entry::Child) follows.
+    ChildStarted(StepId),
 }
 
 /// How far a saga is.
@@ -127,7 +129,7 @@ pub enum Event {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum Status {
-    /// It runs forward, sleeps, or waits for a signal.
+    /// It runs forward, sleeps, or waits for a signal or a child. A child that may still be compensated waits for its parent's end.
     Running,
     /// Its steps are being undone.
     Compensating,
@@ -217,6 +219,11 @@ impl Workflow {
     pub fn call_key(&self, step: StepId, action: Action) -> String {
         // Only a compensation's key has the fourth part `-c`, so it cannot collide with the key of any step.
         let suffix = if action == Action::Undo { "-c" } else { "" };
+        // A child extends the key of its parent's step. If a disaster loses the child and the parent starts it
+        // again, its calls are then still recognized as duplicates.
+        if let Some(lineage) = self.lineage() {
+            return format!("{}-{}{suffix}", lineage.call_key, step.0);
+        }
         format!("{:016x}-{}-{}{suffix}", self.nonce, self.id.0, step.0)
     }
 
@@ -286,6 +293,9 @@ impl Workflow {
                     self.progress.apply(Progress::Undone(*id));
                 }
             }
+            Event::ChildStarted(id) => self.change(*id, |step| {
+                (step.running, step.error, step.wakes_at, step.may_have_effect) = (None, None, None, true);
+            }),
             Event::Ended(at) => self.ended_at = Some(*at),
             Event::Released { at, renewed } => {
                 self.is_held = false;
@@ -325,6 +335,8 @@ impl Workflow {
     pub(super) fn entry(self: &Arc<Self>) -> Entry {
         if self.is_held {
             Entry::Held(Arc::new(Self { is_held: false, ..Self::clone(self) }))
+        } else if self.is_child() {
+            Entry::Child(self.durable())
         } else {
             Entry::Saga(self.durable())
         }

@@ -1,56 +1,119 @@
-//! The guide's parent with children, under overload, outages and deployments.
-//!
-//! The guide's program is included here, so the tests call its own functions. The parent starts a child by name
-//! and version, so a test can register a different `stay`, such as one with a slow hotel.
-#![allow(dead_code, reason = "the doctest of the guide runs its main")]
+//! Steps that start child sagas: under deadlines, overload, a full store, deployments and faults.
 
-use quorate::driver::sagas::StepStatus;
+use std::time::Duration;
+
+use quorate::driver::sagas::{
+    Cause, Failure, Filter, Refusal, Report, Saga, Sagas, Setup, Status, Step, StepStatus,
+};
 use quorate::testing::simulation::{Sim, Simulation};
 
-use super::fixture::{Log, ok, outcome, stop, undone};
+use super::fixture::{HOUR, Log, done, eventually, needs_operator, ok, outcome, refusal, stop, undone};
+use super::replicated::{DIRECTORIES, create_stores, replica};
 use super::{DIRECTORY, SECOND, once};
 use crate::queueing::Workers;
 
-include!("guide_children.rs");
+pub(super) type Trip = Vec<String>;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const DEADLINE: Duration = Duration::from_secs(30);
 
-fn rome() -> Trip {
-    vec!["Rome".to_owned()]
+pub(super) fn cities(names: &[&str]) -> Trip {
+    names.iter().map(|name| (*name).to_owned()).collect()
 }
 
-fn pass(sim: Sim, time: Duration) {
+pub(super) fn pass(sim: Sim, time: Duration) {
     sim.block_on(sim.sleep(time));
 }
 
-/// The guide's parent with another pivot.
-fn trip_with(charge: impl Fn(Step<Trip>) -> Result<(), Failure> + Send + Sync + 'static) -> Saga<Trip> {
-    Saga::new("trip")
-        .blocking_step("stay", await_child, undo_child)
-        .for_each(Trip::len)
-        .blocking_pivot("charge", charge)
-        .blocking_retriable("confirm", confirm_child)
-        .for_each(Trip::len)
+/// Logs each booking and each release. Atlantis has no hotel, and Oslo answers only after the first minute.
+pub(super) fn stay(sim: Sim, log: &Log) -> Saga<String> {
+    let bookings = log.clone();
+    let book = move |step: Step<String>| match step.input.as_str() {
+        "Atlantis" => Err(Failure::refused("no hotel")),
+        "Oslo" if sim.now() < MINUTE => Err(Failure::not_yet(5 * SECOND)),
+        city => {
+            bookings.add(format!("book {city}"));
+            Ok(step.input)
+        }
+    };
+    Saga::new("stay").blocking_step("book", book, log.undo())
 }
 
-/// The guide's parent, with a bank that is down for the first minute.
-fn trip_with_late_bank(sim: Sim) -> Saga<Trip> {
-    trip_with(move |_| if sim.now() < MINUTE { Err("the bank is down".into()) } else { Ok(()) })
+fn with_stays(trip: Saga<Trip>, stay: &Saga<String>) -> Saga<Trip> {
+    trip.child("stay", stay, |step| Ok(step.input[step.item()].clone())).for_each(Trip::len)
+}
+
+/// Its pivot returns the results of the stays.
+pub(super) fn trip(stay: &Saga<String>) -> Saga<Trip> {
+    with_stays(Saga::new("trip"), stay).blocking_pivot("charge", |step| Ok(step.results::<String>("stay")?))
+}
+
+fn child(sagas: &Sagas, parent: &str, step: &str) -> Report {
+    ok(sagas.get(&ok(sagas.get(parent)).child_key(step).unwrap()))
 }
 
 #[test]
-fn the_guide_shows_the_tested_children() {
-    assert!(include_str!("../../../../docs/guides/sagas.md").contains(include_str!("guide_children.rs")));
-}
-
-/// The hotel serves 600 calls a minute, and 1,200 trips arrive. A release costs as much as a booking.
-#[test]
-#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
-fn trips_complete_at_twice_the_capacity() {
+fn a_refused_child_undoes_its_finished_sibling() {
     once(|sim| {
-        let hotel = Workers::new(sim, 8);
-        let visit = move || sim.block_on(hotel.work(SECOND * 4 / 5));
+        let log = Log::default();
+        let trip = with_stays(Saga::new("trip"), &stay(sim, &log)).for_each_in_order(Trip::len);
+        let sagas = Setup::new().with(&trip).open(DIRECTORY).unwrap();
+        let report = ok(sagas.run(&trip, "t", &cities(&["Rome", "Atlantis"])));
+        assert_eq!((report.status(), report.error("stay[1]")), (Status::Compensated, Some("book: no hotel")));
+        assert_eq!(log.lines(), ["book Rome", r#"undo Some("Rome")"#]);
+        let rome = child(&sagas, "t", "stay[0]");
+        assert_eq!(
+            (rome.cause(), rome.parent_key(), report.parent_key()),
+            (Some(Cause::Cancelled), Some("t"), None)
+        );
+        assert!(sim.now() < SECOND, "nobody polls");
+    });
+}
+
+#[test]
+fn a_trip_is_not_charged_without_its_room() {
+    once(|sim| {
+        let log = Log::default();
+        let charge = move |_| if sim.now() < MINUTE { Err("the bank is down".into()) } else { Ok(()) };
+        let trip = with_stays(Saga::new("trip"), &stay(sim, &log).deadline(DEADLINE))
+            .blocking_pivot("charge", charge);
+        let sagas = Setup::new().with(&trip).open(DIRECTORY).unwrap();
+        ok(sagas.start(&trip, "paid", &cities(&["Rome"])));
+        ok(sagas.start(&trip, "late", &cities(&["Oslo"])));
+        pass(sim, SECOND);
+        assert_eq!(ok(sagas.get("late")).steps()[0].status, StepStatus::Waiting);
+        assert_eq!(refusal(sagas.cancel(child(&sagas, "paid", "stay[0]").key())), Refusal::PastPivot);
+        pass(sim, MINUTE);
+        assert_eq!(ok(sagas.wait("paid")).status(), Status::Completed);
+        assert_eq!(child(&sagas, "paid", "stay[0]").status(), Status::Completed);
+        assert_eq!(ok(sagas.wait("late")).error("stay[0]"), Some("the child has missed a deadline"));
+        assert_eq!(log.lines(), ["book Rome", "undo None"]);
+    });
+}
+
+#[test]
+fn an_accepted_parent_finishes_beside_a_full_archive() {
+    once(|sim| {
+        let small = Saga::new("small").blocking_pivot("do", done);
+        let trip = with_stays(Saga::new("trip").signal::<()>("approval", HOUR), &stay(sim, &Log::default()));
+        let mut setup = Setup::new().with(&trip).with(&small);
+        setup.config.max_archive_bytes = 1;
+        setup.config.sagas_per_block = 1;
+        let sagas = setup.open(DIRECTORY).unwrap();
+        ok(sagas.start(&trip, "t", &cities(&["Rome"])));
+        ok(sagas.run(&small, "first", &()));
+        assert_eq!(refusal(sagas.run(&small, "second", &())), Refusal::Full { limit: 1 });
+        ok(sagas.signal("t", "approval", &()));
+        assert_eq!(ok(sagas.wait("t")).status(), Status::Completed);
+    });
+}
+
+/// The hotel serves one call a second. A trip needs three, and one arrives each second.
+#[test]
+fn trips_with_children_complete_under_overload() {
+    once(|sim| {
+        let hotel = Workers::new(sim, 1);
+        let visit = move || sim.block_on(hotel.work(SECOND));
         let revisit = visit.clone();
         let book = move |step: Step<String>| {
             visit();
@@ -60,126 +123,144 @@ fn trips_complete_at_twice_the_capacity() {
             revisit();
             Ok(())
         };
-        let stay = Saga::new("stay").blocking_step("book", book, release).concurrency(8);
-        let stay = stay.signal::<()>("confirm", Duration::MAX);
-        let sagas = Setup::new().with(&trip().deadline(DEADLINE)).with(&stay).open(DIRECTORY).unwrap();
-
-        let mut rejected = 0;
-        for number in 0..2400 {
-            pass(sim, (SECOND * number / 20).saturating_sub(sim.now()));
-            let started = start_trip(&sagas, &number.to_string(), &rome());
-            rejected += u32::from(matches!(started, Err(Error::Busy)));
+        let trip =
+            trip(&Saga::new("stay").blocking_step("book", book, release).concurrency(1)).deadline(DEADLINE);
+        let sagas = Setup::new().with(&trip).open(DIRECTORY).unwrap();
+        for number in 0..180 {
+            ok(sagas.start(&trip, &number.to_string(), &cities(&["Rome"; 3])));
+            pass(sim, SECOND);
         }
-        let statistics = sagas.statistics();
-        let trips = statistics.completed / 2;
-        assert!(trips > 1100 && statistics.compensated == 0, "{rejected} rejected: {statistics:?}");
-    });
-}
-
-#[test]
-fn open_trips_survive_a_new_version_of_their_child() {
-    once(|sim| {
-        // The earlier child takes the number of a hotel, which is down until after the deployment.
-        let book = move |step: Step<u32>| {
-            if sim.now() < MINUTE {
-                Err("the hotel is down".into())
-            } else {
-                Ok(format!("hotel {}", step.input))
-            }
-        };
-        let old_stay = Saga::new("stay").version(0).blocking_step("book", book, undone);
-        let old_stay = old_stay.signal::<()>("confirm", Duration::MAX);
-        let sagas = Setup::new().with(&trip()).with(&old_stay).with(&stay()).open(DIRECTORY).unwrap();
-        for key in ["paid", "cancelled"] {
-            ok(sagas.start(&old_stay, &format!("{key}/stay/0"), &7));
-            start_trip(&sagas, key, &rome()).unwrap();
-        }
-        pass(sim, 5 * SECOND);
-        ok(sagas.cancel("cancelled"));
-        pass(sim, MINUTE);
-
-        assert_eq!(ok(sagas.wait("paid")).results::<String>("stay").unwrap(), ["hotel 7"]);
-        assert_eq!(ok(sagas.wait("paid/stay/0")).status(), Status::Completed);
-        for key in ["cancelled", "cancelled/stay/0"] {
-            assert_eq!(ok(sagas.wait(key)).status(), Status::Compensated, "{key}");
-        }
-    });
-}
-
-#[test]
-fn an_unreadable_result_of_a_child_is_reported() {
-    once(|sim| {
-        let stay = Saga::<String>::new("stay").blocking_step("book", |_| Ok(17_u32), undone);
-        let stay = stay.signal::<()>("confirm", Duration::MAX);
-        let sagas = Setup::new().with(&trip()).with(&stay).open(DIRECTORY).unwrap();
-        start_trip(&sagas, "t", &rome()).unwrap();
-        pass(sim, 5 * SECOND);
-        let parent = ok(sagas.get("t"));
-        assert!(parent.error("stay[0]").is_some_and(|error| error.contains("book")), "{parent}");
-    });
-}
-
-/// The parent has called its pivot, so its deadline no longer applies. The child must wait for it.
-#[test]
-fn a_trip_that_is_charged_after_its_deadline_keeps_its_room() {
-    once(|sim| {
-        let trip = trip_with_late_bank(sim).deadline(DEADLINE);
-        let sagas = Setup::new().with(&trip).with(&stay()).open(DIRECTORY).unwrap();
-        start_trip(&sagas, "t", &rome()).unwrap();
-        pass(sim, MINUTE);
-        for key in ["t", "t/stay/0"] {
-            assert_eq!(ok(sagas.wait(key)).status(), Status::Completed, "{key}");
-        }
-    });
-}
-
-#[test]
-fn a_child_with_its_own_deadline_calls_for_an_operator() {
-    once(|sim| {
-        let stay = stay().deadline(DEADLINE);
-        let sagas = Setup::new().with(&trip_with_late_bank(sim)).with(&stay).open(DIRECTORY).unwrap();
-        start_trip(&sagas, "t", &rome()).unwrap();
-        pass(sim, MINUTE);
-        let parent = outcome(sagas.wait("t"));
+        let all = ok(sagas.list(Filter::All, None, usize::MAX));
+        let trips = all.iter().filter(|saga| saga.parent_key().is_none());
+        let completed = trips.skip(60).filter(|trip| trip.status() == Status::Completed).count();
         assert!(
-            matches!(&parent, Err(Error::NeedsOperator(it)) if it.stuck() == ["confirm[0]"]),
-            "{parent:?}"
+            completed >= 30,
+            "{completed} trips, but the hotel can serve about 35 after the first minute"
         );
     });
 }
 
-/// The children are paused because their definition is missing. A `cancel` or a `signal` would be rejected.
 #[test]
-fn a_paused_child_only_makes_its_parent_wait() {
+fn a_new_version_of_the_child_starts_no_second_one() {
     once(|sim| {
-        let trip = trip_with_late_bank(sim);
         let log = Log::default();
-        let book = |step: Step<String>| match step.input.as_str() {
-            "Rome" => Ok(step.input),
-            _ => Err(Failure::not_yet(MINUTE)),
-        };
-        let stay = Saga::new("stay").blocking_step("book", book, log.undo());
-        let stay = stay.signal::<()>("confirm", Duration::MAX);
-        let sagas = Setup::new().with(&trip).with(&stay).open(DIRECTORY).unwrap();
-        start_trip(&sagas, "paid", &rome()).unwrap();
-        start_trip(&sagas, "cancelled", &vec!["Oslo".to_owned()]).unwrap();
-        pass(sim, 5 * SECOND);
+        let old = stay(sim, &log);
+        let sagas = Setup::new().with(&trip(&old)).open(DIRECTORY).unwrap();
+        ok(sagas.start(&trip(&old), "t", &cities(&["Oslo"])));
+        pass(sim, SECOND);
         stop(sagas);
 
+        // The first deployment forgets the old version, so the child is paused, and its parent waits.
+        let trip = trip(&stay(sim, &log).version(2));
         let sagas = Setup::new().with(&trip).open(DIRECTORY).unwrap();
-        ok(sagas.cancel("cancelled"));
-        pass(sim, 2 * MINUTE);
-        for (key, index) in [("cancelled", 0), ("paid", 2)] {
-            let step = ok(sagas.get(key)).steps().remove(index);
-            assert!(step.calls > 10 && step.status != StepStatus::Stuck, "{step:?}");
-            assert_eq!((step.failed_attempts, step.last_error), (0, None), "{key}");
-        }
+        pass(sim, MINUTE);
+        let statuses = [ok(sagas.get("t")).status(), child(&sagas, "t", "stay[0]").status()];
+        assert_eq!(statuses, [Status::Running, Status::Paused]);
         stop(sagas);
 
-        let sagas = Setup::new().with(&trip).with(&stay).open(DIRECTORY).unwrap();
-        assert_eq!(ok(sagas.wait("paid")).status(), Status::Completed);
-        assert_eq!(ok(sagas.wait("cancelled")).status(), Status::Compensated);
-        assert_eq!(log.lines(), ["undo None"]);
+        let sagas = Setup::new().with(&trip).with(&old).open(DIRECTORY).unwrap();
+        assert_eq!(ok(sagas.wait("t")).result::<Trip>("charge").unwrap(), ["Oslo"]);
+        assert_eq!((log.lines().len(), ok(sagas.list(Filter::All, None, 9)).len()), (1, 2));
+    });
+}
+
+/// A parent that is given up leaves its child running, and that child outlives the parent's key.
+#[test]
+fn a_reused_key_picks_up_no_old_child() {
+    once(|sim| {
+        let stay = stay(sim, &Log::default());
+        let trip = trip(&stay);
+        let open = |setup: Setup| {
+            let mut setup = setup.with(&stay);
+            setup.config.retention = SECOND;
+            setup.open(DIRECTORY).unwrap()
+        };
+        let sagas = open(Setup::new().with(&trip));
+        let old_child = ok(sagas.start(&trip, "t", &cities(&["Oslo"]))).child_key("stay[0]").unwrap();
+        pass(sim, SECOND);
+        stop(sagas);
+        let sagas = open(Setup::new());
+        assert_eq!(ok(sagas.give_up("t", "stay[0]")).effects(), ["stay[0]"]);
+        stop(sagas);
+        pass(sim, 5 * SECOND);
+
+        let sagas = open(Setup::new().with(&trip));
+        pass(sim, SECOND);
+        assert_eq!(ok(sagas.run(&trip, "t", &cities(&["Rome"]))).result::<Trip>("charge").unwrap(), ["Rome"]);
+        assert_eq!(ok(sagas.get(&old_child)).status(), Status::Running);
+    });
+}
+
+#[test]
+fn a_child_with_a_pivot_is_the_pivot_of_its_parent() {
+    once(|sim| {
+        let payment = Saga::<()>::new("payment").blocking_pivot("charge", done).sleep("settle", MINUTE);
+        let order = Saga::<()>::new("order").child("pay", &payment, |_| Ok(()));
+        let invalid = order.clone().blocking_step("reserve", done, undone);
+        let error = Setup::new().with(&invalid).open(DIRECTORY).unwrap_err().to_string();
+        assert!(error.contains("\"pay\" is a pivot, because its child has one"), "{error}");
+
+        let order = order.child("stay", &stay(sim, &Log::default()), |_| Ok("Atlantis".to_owned()));
+        let sagas = Setup::new().with(&order).open(DIRECTORY).unwrap();
+        ok(sagas.start(&order, "o", &()));
+        pass(sim, SECOND);
+        assert_eq!(refusal(sagas.cancel("o")), Refusal::PastPivot);
+        pass(sim, MINUTE);
+        assert_eq!(needs_operator(sagas.wait("o")).stuck(), ["stay"]);
+        assert_eq!(ok(sagas.complete("o", "stay", &"a tent".to_owned())).status(), Status::Completed);
+    });
+}
+
+#[test]
+fn a_result_that_does_not_fit_leaves_the_parent_stuck() {
+    once(|_| {
+        let log = Log::default();
+        let large = Saga::<()>::new("large").blocking_step("a", |_| Ok("x".repeat(80)), log.undo());
+        let parent = Saga::<String>::new("parent").child("large", &large, |_| Ok(()));
+        let mut setup = Setup::new().with(&parent);
+        setup.config.max_saga_bytes = 100;
+        let sagas = setup.open(DIRECTORY).unwrap();
+        let stuck = needs_operator(sagas.run(&parent, "p", &"x".repeat(80)));
+        assert!(stuck.error("large").unwrap().contains("max_saga_bytes"), "{stuck}");
+        ok(sagas.cancel("p"));
+        assert_eq!((ok(sagas.wait("p")).status(), log.lines().len()), (Status::Compensated, 1));
+    });
+}
+
+#[test]
+fn two_different_children_need_two_versions() {
+    once(|sim| {
+        let stay = stay(sim, &Log::default());
+        let setup = Setup::new().with(&trip(&stay)).with(&stay.sleep("rest", HOUR));
+        let error = setup.open(DIRECTORY).unwrap_err().to_string();
+        assert!(error.contains("two different sagas \"stay\""), "{error}");
+    });
+}
+
+#[test]
+fn a_child_waits_for_level_3() {
+    once(|sim| {
+        let log = Log::default();
+        let trip = trip(&stay(sim, &log));
+        let mut alone = Setup::new().with(&trip);
+        alone.max_level = 2;
+        assert!(alone.open(DIRECTORY).unwrap_err().to_string().contains("max_level"));
+
+        create_stores();
+        let open = |at: usize, max_level| {
+            let mut setup = replica(at).with(&trip);
+            setup.max_level = max_level;
+            setup.open(DIRECTORIES[at]).unwrap()
+        };
+        let mut nodes = [open(0, 3), open(1, 3), open(2, 2)];
+        eventually(|| outcome(nodes[0].start(&trip, "t", &cities(&["Rome"]))).ok());
+        pass(sim, 5 * SECOND);
+        let all = ok(nodes[0].list(Filter::All, None, 9));
+        assert!(all.len() == 1 && all[0].error("stay[0]").unwrap().contains("level 3"), "{all:?}");
+        stop(nodes[2].clone());
+        nodes[2] = open(2, 3);
+        assert_eq!(eventually(|| outcome(nodes[0].wait("t")).ok()).status(), Status::Completed);
+        assert_eq!(log.lines(), ["book Rome"]);
     });
 }
 
@@ -188,28 +269,24 @@ fn a_paused_child_only_makes_its_parent_wait() {
 fn children_end_as_their_parents_do_under_faults() {
     const TRIPS: usize = 12;
 
-    Simulation::new(0..6).default_limits().run(async |sim| {
-        let nodes = sim.nodes(3, |boot| {
-            let setup = Setup::new().with(&trip()).with(&stay());
-            let setup = setup.replicated(boot.cluster(), boot.me(), boot.members());
-            if boot.is_first() {
-                setup.create(boot.directory())?;
-            }
-            Ok(setup.start(boot.directory())?)
-        });
-        let trip = trip();
+    Simulation::new(0..4).default_limits().run(async |sim| {
+        let trip = trip(&stay(sim, &Log::default()));
+        let nodes = sim.sagas(3, &trip);
         let travel = async |number: usize| {
             sim.delay(20 * SECOND).await;
-            let (city, end) = [("Oslo", Status::Completed), ("Atlantis", Status::Compensated)][number % 2];
-            let cities = vec!["Rome".to_owned(), city.to_owned()];
-            let parent = nodes.retry(async |it| it.run(&trip, &number.to_string(), &cities).await).await;
+            let (city, end) = [("Paris", Status::Completed), ("Atlantis", Status::Compensated)][number % 2];
+            let input = cities(&["Rome", city]);
+            let parent = nodes.retry(async |it| it.run(&trip, &number.to_string(), &input).await).await;
             assert_eq!(parent.status(), end, "{parent}");
         };
         sim.with_faults(sim.concurrently(TRIPS, travel)).await;
         let all = nodes.retry(async |it| it.list(Filter::All, None, usize::MAX).await).await;
-        assert_eq!(all.len(), 3 * TRIPS);
-        for end in [Status::Completed, Status::Compensated] {
-            assert_eq!(all.iter().filter(|saga| saga.status() == end).count(), all.len() / 2, "{all:?}");
-        }
+        let status_of = |key| all.iter().find(|saga| Some(saga.key()) == key).map(Report::status);
+        let children: Vec<_> = all.iter().filter(|saga| saga.parent_key().is_some()).collect();
+        assert!((TRIPS * 3 / 2..=TRIPS * 2).contains(&children.len()), "{all:?}");
+        assert!(
+            children.iter().all(|child| status_of(child.parent_key()) == Some(child.status())),
+            "{all:?}"
+        );
     });
 }

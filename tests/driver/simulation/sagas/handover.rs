@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use quorate::driver::sagas::{Delay, Failure, Filter, Saga, Sagas, Setup, Status, Step};
+use quorate::driver::service::Event;
 use quorate::id::NodeId;
 use quorate::raft::Refusal;
 use quorate::replicated::{Cause, Error};
@@ -167,8 +168,45 @@ fn a_setting_turns_yielding_off() {
     });
 }
 
-/// Each order has 10 s to reach its pivot. The steps `texts` behind it hang for 25 s, and run at most once.
-fn orders_beside_a_hung_service(texts: &'static [&'static str]) {
+/// The mail server is down for all nodes. An export and the charge of each order run at most once.
+#[test]
+fn a_dead_mail_server_cancels_no_order() {
+    long_run().run(async |sim| {
+        let hosts = Log::default();
+        let mail = routed(sim, "none", &hosts);
+        let export = single(sim, &Log::default());
+        let charge = |_: Step<u32>| ready(Ok::<_, Failure>(()));
+        let order = Saga::new("order").deadline(10 * SECOND).pivot("charge", charge).at_most_once();
+        let nodes = start_nodes(sim, &[&mail, &export, &order], 1);
+        sim.sleep(5 * SECOND).await;
+        start_each(&nodes, &mail, 1..4).await;
+        start_each(&nodes, &export, 60..61).await;
+        for key in 100..114 {
+            assert_eq!(leaders(&hosts), ["n1"]);
+            start_each(&nodes, &order, key..key + 1).await;
+            sim.sleep(4 * SECOND).await;
+        }
+        let await_report = async |sagas: Sagas| loop {
+            if let Event::YieldDeferred { description, .. } =
+                sagas.cluster().next_event_async().await.unwrap()
+            {
+                break description;
+            }
+        };
+        let report = nodes.get(NodeId(1)).call(await_report).await.unwrap();
+        assert!(report.contains("\"charge\"") && report.contains("\"60\""), "{report}");
+        sim.sleep(15 * SECOND).await;
+        let sagas = nodes.retry(async |sagas| sagas.list(Filter::All, None, 100).await).await;
+        assert!(sagas.iter().skip(3).all(|saga| saga.status() == Status::Completed), "{sagas:?}");
+        assert_eq!(leaders(&hosts), ["n1", "n2"]);
+    });
+}
+
+/// Each order has 10 s to reach its pivot. The step behind it hangs for 25 s and runs at most once, so one such
+/// call is always running.
+#[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
+fn a_hung_service_cancels_no_order_through_a_yield() {
     long_run().run(async move |sim| {
         let log = Log::default();
         let hosts = log.clone();
@@ -176,12 +214,10 @@ fn orders_beside_a_hung_service(texts: &'static [&'static str]) {
             hosts.add(sim.host());
             ready(Ok::<_, Failure>(()))
         };
-        let mut saga = Saga::new("order").deadline(10 * SECOND).pivot("charge", charge).at_most_once();
-        for text in texts {
-            let hang = |_: Step<u32>| pending::<Result<(), Failure>>();
-            saga = saga.retriable(text, hang).after(&["charge"]).at_most_once();
-            saga = saga.policy(|policy| policy.timeout = Delay::exactly(25 * SECOND));
-        }
+        let hang = |_: Step<u32>| pending::<Result<(), Failure>>();
+        let saga = Saga::new("order").deadline(10 * SECOND).pivot("charge", charge).at_most_once();
+        let saga = saga.retriable("text", hang).at_most_once();
+        let saga = saga.policy(|policy| policy.timeout = Delay::exactly(25 * SECOND));
         let nodes = start_nodes(sim, &[&saga], 0);
         for order in 0..25 {
             start_each(&nodes, &saga, order..order + 1).await;
@@ -189,45 +225,28 @@ fn orders_beside_a_hung_service(texts: &'static [&'static str]) {
         }
         let orders = nodes.retry(async |sagas| sagas.list(Filter::All, None, 100).await).await;
         let cancelled = orders.iter().filter(|order| order.cause().is_some()).count();
-        assert_eq!((cancelled, log.lines().len(), leaders(&log).len()), (0, 25, 2));
+        assert_eq!((cancelled, log.lines().len(), leaders(&log).len()), (0, 25, 1));
         let steps = orders.iter().flat_map(|order| order.state().steps.iter());
         let mut errors = steps.filter_map(|step| step.error.as_deref());
         let timeout = errors.next().unwrap();
-        assert!(errors.all(|error| error == timeout), "the hand-over has interrupted a call");
+        assert!(errors.all(|error| error == timeout), "a hand-over has interrupted a call");
     });
 }
 
+/// The engine starts each queued call in the request that ends the previous one.
 #[test]
-#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
-fn a_hung_service_cancels_no_order_through_a_yield() {
-    orders_beside_a_hung_service(&["text"]);
-}
-
-#[test]
-#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
-fn a_yield_first_waits_for_all_failing_steps() {
-    orders_beside_a_hung_service(&["text the customer", "text the courier"]);
-}
-
-#[test]
-#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
-fn earlier_errors_of_a_step_do_not_hold_it_in_a_yield() {
+fn a_yield_finds_the_gap_in_a_queue_of_single_calls() {
     long_run().run(async |sim| {
-        let hang = |_: Step<u32>| pending::<Result<(), Failure>>();
-        let text = Saga::new("text").pivot("send", hang).at_most_once();
-        let text = text.policy(|policy| policy.timeout = Delay::exactly(40 * SECOND));
-        let order = choosy(sim, "none", &Log::default()).at_most_once();
-        let nodes = start_nodes(sim, &[&text, &order], 0);
-        start_each(&nodes, &order, BAD..BAD + 3).await;
-        for key in 1..18 {
-            start_each(&nodes, &text, key..key + 1).await;
-            sim.sleep(5 * SECOND).await;
-        }
-        start_each(&nodes, &order, 0..1).await;
-        start_each(&nodes, &text, 18..19).await;
-        sim.sleep(2 * SECOND).await;
-        assert_eq!(nodes.retry(async |sagas| sagas.get("18").await).await.steps()[0].calls, 0);
-        assert_eq!(nodes.retry(async |sagas| sagas.get("0").await).await.status(), Status::Completed);
+        let hosts = Log::default();
+        let failing = routed(sim, "n2", &hosts);
+        let wire = single(sim, &Log::default()).concurrency(1);
+        let nodes = start_nodes(sim, &[&failing, &wire], 1);
+        sim.sleep(5 * SECOND).await;
+        start_each(&nodes, &failing, 1..4).await;
+        start_each(&nodes, &wire, 10..16).await;
+        sim.sleep(55 * SECOND).await;
+        assert_eq!(leaders(&hosts), ["n1", "n2"]);
+        assert!(nodes.retry(async |sagas| sagas.list(Filter::NeedsOperator, None, 9).await).await.is_empty());
     });
 }
 
@@ -258,10 +277,10 @@ fn a_yield_waits_for_a_call_that_runs_at_most_once() {
         start_each(&nodes, &failing, 1..4).await;
         sim.sleep(40 * SECOND).await;
 
-        // Further calls of this kind wait, but not for as long as the first one takes.
+        // Further calls of this kind are not held back.
         nodes.retry(async |sagas| sagas.start(&wire, "short", &1).await).await;
         sim.sleep(10 * SECOND).await;
-        assert_eq!(calls.lines().len(), 1);
+        assert_eq!(calls.lines().len(), 2);
         sim.sleep(85 * SECOND).await;
         nodes.retry(async |sagas| sagas.start(&wire, "later", &1).await).await;
         sim.sleep(5 * SECOND).await;

@@ -196,3 +196,43 @@ fn a_long_max_backoff_keeps_a_wake_prompt() {
         assert_eq!(sagas.statistics().calls, u64::from(SAGAS) + 1);
     });
 }
+
+#[test]
+fn a_woken_step_overtakes_the_queued_polls() {
+    once(|sim| {
+        let saga = Saga::new("s").blocking_pivot("poll", poll).rate(1, SECOND);
+        let sagas = Setup::new().with(&saga).open(DIRECTORY).unwrap();
+        // When they are woken, the first saga pauses, and the second has queued again.
+        for (key, pause) in [HOUR, SECOND].into_iter().chain([HOUR; 40]).enumerate() {
+            ok(sagas.start(&saga, &key.to_string(), &pause));
+        }
+        for key in ["0", "1"] {
+            assert_eq!(calls_after(sim, 5 * SECOND, &sagas, key), 1);
+            ok(sagas.wake(key, "poll"));
+            assert_eq!(calls_after(sim, SECOND * 3 / 2, &sagas, key), 2);
+        }
+    });
+}
+
+#[test]
+fn an_operator_gives_up_a_pivot_that_polls() {
+    once(|sim| {
+        let slow_poll = move |step: Step<Duration>| {
+            sim.block_on(sim.sleep(2 * SECOND));
+            poll(step)
+        };
+        let saga = Saga::new("s").blocking_pivot("poll", slow_poll);
+        let sagas = Setup::new().with(&saga).open(DIRECTORY).unwrap();
+        ok(sagas.start(&saga, "pausing", &HOUR));
+        ok(sagas.start(&saga, "running", &Duration::ZERO));
+        assert_eq!(calls_after(sim, SECOND, &sagas, "running"), 1);
+        assert_eq!(refusal(sagas.give_up("running", "poll")), Refusal::NotStuck);
+        assert_eq!(calls_after(sim, 2 * SECOND, &sagas, "running"), 2);
+        for key in ["pausing", "running"] {
+            let report = ok(sagas.give_up(key, "poll"));
+            assert_eq!((report.status(), report.effects()), (Status::GivenUp, vec!["poll"]));
+        }
+        assert_eq!(calls_after(sim, 40 * SECOND, &sagas, "running"), 2);
+        assert_eq!(sagas.statistics().running_calls, Some(0));
+    });
+}
