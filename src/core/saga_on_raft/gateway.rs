@@ -135,6 +135,12 @@ impl Gateway {
         self.replica.node()
     }
 
+    /// Whether new sagas are held, as far as this replica has applied the log.
+    #[must_use]
+    pub fn holds_starts(&self) -> bool {
+        workflow::Engine::holds_starts_in(self.replica().committed())
+    }
+
     fn me(&self) -> NodeId {
         self.replica().raft().id()
     }

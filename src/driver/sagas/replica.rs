@@ -254,6 +254,7 @@ impl Application<Watched<Gateway>> for ReplicaRouter {
     }
 
     fn observe(&mut self, watched: &Watched<Gateway>) {
+        self.router.watch_hold(watched.machine.holds_starts());
         self.router.measure(watched.machine.replica().machine());
     }
 }

@@ -156,8 +156,7 @@ pub(super) struct Router {
     waiters: BTreeMap<SagaId, Vec<Promise<Report, Error>>>,
     /// The pressure at the last call of `measure`. We warn when it has risen since.
     archive_pressure: ArchivePressure,
-    /// Whether the engine held new sagas at the last call of `measure`.
-    #[cfg(feature = "raft")]
+    /// Whether the log of this replica says that new sagas are held. Followers know that too.
     holds_starts: bool,
     #[cfg(feature = "raft")]
     pub(super) monitor: ClusterMonitor,
@@ -174,7 +173,6 @@ impl Router {
             workers,
             waiters: BTreeMap::new(),
             archive_pressure: ArchivePressure::Normal,
-            #[cfg(feature = "raft")]
             holds_starts: false,
             #[cfg(feature = "raft")]
             monitor: ClusterMonitor::alone(options),
@@ -255,9 +253,7 @@ impl Router {
 
     pub(super) fn measure(&mut self, engine: Option<&Engine>) {
         self.watch_archive(engine);
-        #[cfg(feature = "raft")]
-        self.watch_hold(engine);
-        lock(&self.requests.statistics).measure(engine);
+        lock(&self.requests.statistics).measure(engine, self.holds_starts);
         let errors = lock(&self.workers.failures).measure(engine);
         for error in errors {
             #[cfg(feature = "raft")]
@@ -267,11 +263,11 @@ impl Router {
         }
     }
 
-    /// Warns when this node, as a new leader, finds that new sagas are held.
+    /// Warns when this replica first learns that new sagas are held.
     #[cfg(feature = "raft")]
-    fn watch_hold(&mut self, engine: Option<&Engine>) {
-        let was_held = core::mem::replace(&mut self.holds_starts, engine.is_some_and(Engine::holds_starts));
-        if self.holds_starts && !was_held {
+    pub(super) fn watch_hold(&mut self, holds_starts: bool) {
+        let was_held = core::mem::replace(&mut self.holds_starts, holds_starts);
+        if holds_starts && !was_held {
             self.monitor.report(Event::SagasHeld);
         }
     }

@@ -18,7 +18,7 @@ pub struct SagaStatistics {
     pub running_calls: Option<u64>,
     /// The size of the ended sagas, as it counts against [`max_archive_bytes`](crate::saga::workflow::Config::max_archive_bytes).
     pub archive_bytes: Option<u64>,
-    /// Whether new sagas are [held](Status::Held), after a disaster recovery.
+    /// Whether new sagas are [held](Status::Held), after a disaster recovery. While they are, followers report that too.
     pub holds_starts: Option<bool>,
     /// Counts the calls of steps and of compensations.
     pub calls: u64,
@@ -31,12 +31,12 @@ pub struct SagaStatistics {
 }
 
 impl SagaStatistics {
-    pub(super) fn measure(&mut self, engine: Option<&Engine>) {
+    pub(super) fn measure(&mut self, engine: Option<&Engine>, log_holds_starts: bool) {
         self.open = engine.map(|engine| engine.open_sagas() as u64);
         self.needing_operator = engine.map(|engine| engine.sagas_needing_operator() as u64);
         self.running_calls = engine.map(|engine| engine.running_calls() as u64);
         self.archive_bytes = engine.map(|engine| engine.archive_bytes() as u64);
-        self.holds_starts = engine.map(Engine::holds_starts);
+        self.holds_starts = engine.map(Engine::holds_starts).or_else(|| log_holds_starts.then_some(true));
     }
 
     pub(super) const fn count(&mut self, status: Status) {

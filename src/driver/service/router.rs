@@ -98,7 +98,7 @@ pub enum Event {
         description: String,
     },
     /// The cluster comes from a disaster recovery, and holds every new saga until an operator lifts the hold. Each
-    /// leader reports this once.
+    /// node reports this once after its start.
     SagasHeld,
 }
 

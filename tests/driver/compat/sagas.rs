@@ -420,7 +420,7 @@ fn recovered_sagas_stay_held_until_they_are_released() {
     let statuses = KEYS.map(|key| shop.request(|node| node.get(key)).unwrap().status());
     let (held, released) = (Status::Held, Status::Running);
     assert_eq!(statuses, [Status::Completed, Status::Compensated, held, released, held, held]);
-    assert!(eventually("a leader", || shop.nodes[0].statistics().holds_starts));
+    assert!(eventually("the hold", || shop.nodes[0].statistics().holds_starts));
     assert_eq!(shop.systems.calls(), Calls::new());
 
     for key in KEYS {

@@ -90,7 +90,7 @@ impl World {
         } else if self.has_disasters && self.random.one_in(40) {
             let backup = self.fixture.backup(&self.store.config, 0);
             self.fixture = Fixture::recovered(backup, &mut self.store.config);
-            self.store.hold_all();
+            self.store.hold_all(&self.fixture.engine);
             self.restart(0);
         } else if self.random.one_in(14) {
             self.pass_second();

@@ -435,6 +435,8 @@ impl Saga {
                     let end = rules.now.after(pause.clamp(policy.backoff, policy.max_backoff));
                     step.backoff = (end, end);
                     step.poll = Poll::Pauses;
+                } else {
+                    step.poll = Poll::Woken;
                 }
             }
             _ => {

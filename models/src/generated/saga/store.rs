@@ -28,6 +28,8 @@ pub(super) struct Store {
     pub(super) config: Config,
     pub(super) now: WallTime,
     pub(super) sagas: BTreeMap<SagaId, Saga>,
+    /// The sagas whose retention has passed.
+    expired: BTreeMap<SagaId, Saga>,
     pub(super) last_id: u64,
     pub(super) run: Run,
     /// Whether new sagas are held. `None` if the store does not come from a disaster recovery.
@@ -72,6 +74,7 @@ impl Store {
             config,
             now: START,
             sagas: BTreeMap::new(),
+            expired: BTreeMap::new(),
             last_id: 0,
             run: Run::default(),
             holds_starts: None,
@@ -97,8 +100,10 @@ impl Store {
         self.run.lanes = lanes.len();
     }
 
-    /// A disaster recovery from a disk that lacks nothing. A restart must follow.
-    pub(super) fn hold_all(&mut self) {
+    /// A disaster recovery from a disk that lacks nothing. A restart must follow. The hold keeps every saga
+    /// that `engine` has found on that disk, even one whose retention had passed.
+    pub(super) fn hold_all(&mut self, engine: &Engine) {
+        self.sagas.extend(engine.archived_sagas().filter_map(|saga| self.expired.remove_entry(&saga.id)));
         self.holds_starts = Some(true);
         self.keeps_keys_until = WallTime(u64::MAX);
         self.sagas.values_mut().for_each(|saga| saga.is_held = saga.ended_at.is_none());
@@ -145,10 +150,13 @@ impl Store {
             assert_eq!(settled.contains(id), saga.has_settled, "the notice of {saga:?}");
             saga.has_settled = false;
         }
-        self.sagas.retain(|_, saga| {
+        let is_expired = |saga: &Saga| {
             saga.ended_at
-                .is_none_or(|at| self.now < at.after(self.config.retention).max(self.keeps_keys_until))
-        });
+                .is_some_and(|at| at.after(self.config.retention).max(self.keeps_keys_until) <= self.now)
+        };
+        let expired: Vec<_> =
+            self.sagas.iter().filter(|(_, saga)| is_expired(saga)).map(|(id, _)| *id).collect();
+        self.expired.extend(expired.iter().filter_map(|id| self.sagas.remove_entry(id)));
         self.assert_no_call_is_due();
     }
 
@@ -196,7 +204,7 @@ impl Store {
     }
 
     fn find(&self, key: &str) -> Option<SagaId> {
-        self.sagas.iter().find(|(_, saga)| *saga.key == *key).map(|(id, _)| *id)
+        self.sagas.iter().rfind(|(_, saga)| *saga.key == *key).map(|(id, _)| *id)
     }
 
     fn execute(&mut self, command: Command, reached_limit: Option<usize>) -> Option<Reply> {

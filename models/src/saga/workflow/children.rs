@@ -44,14 +44,14 @@ pub(super) struct Travel {
     answers: Vec<Command>,
     /// The child that has called the hotel.
     child: Option<SagaId>,
-    room: Room,
+    room: HotelRoom,
     may_be_charged: bool,
 }
 
 waivers::without_symmetry!(Travel);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-enum Room {
+enum HotelRoom {
     #[default]
     Free,
     Requested,
@@ -73,9 +73,9 @@ impl Travel {
         let Command::Answer { saga, returned, .. } = command else { return };
         self.answers.retain(|other| !matches!(other, Command::Answer { saga: its, .. } if its == saga));
         match (self.child == Some(*saga), returned, self.room) {
-            (true, Returned::Done(_), Room::Releasing) => self.room = Room::Released,
-            (true, Returned::Done(_), _) => self.room = Room::Booked,
-            (true, _, _) => self.room = Room::Free,
+            (true, Returned::Done(_), HotelRoom::Releasing) => self.room = HotelRoom::Released,
+            (true, Returned::Done(_), _) => self.room = HotelRoom::Booked,
+            (true, _, _) => self.room = HotelRoom::Free,
             (false, Returned::Refused(_), _) => self.may_be_charged = false,
             (false, _, _) => {}
         }
@@ -97,17 +97,19 @@ impl Travel {
         }
         if !is_child {
             self.may_be_charged = true;
-            return ensure(self.room == Room::Booked, KEEPS_RESULT);
+            return ensure(self.room == HotelRoom::Booked, KEEPS_RESULT);
         }
-        self.room = if call.action == Action::Undo { Room::Releasing } else { Room::Requested };
+        self.room = if call.action == Action::Undo { HotelRoom::Releasing } else { HotelRoom::Requested };
         ensure(*self.child.get_or_insert(call.saga.id) == call.saga.id, ONE_CHILD)?;
         ensure(!self.may_be_charged, KEEPS_RESULT)
     }
 
     fn on_end(&self, parent: &Workflow) -> Result<(), &'static str> {
         match parent.status(true) {
-            Status::Completed => ensure(self.room == Room::Booked, KEEPS_RESULT),
-            Status::Compensated => ensure(matches!(self.room, Room::Free | Room::Released), UNDOES_CHILD),
+            Status::Completed => ensure(self.room == HotelRoom::Booked, KEEPS_RESULT),
+            Status::Compensated => {
+                ensure(matches!(self.room, HotelRoom::Free | HotelRoom::Released), UNDOES_CHILD)
+            }
             _ => Ok(()),
         }
     }

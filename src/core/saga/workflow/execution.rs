@@ -144,9 +144,10 @@ impl Engine {
             }
         }
         for step in calls.iter() {
-            let priority = self.priority(id, step);
+            let is_queued = self.sagas.get(&id)?.queued.contains(step);
+            let priority = (!is_queued).then(|| self.priority(id, step));
             let saga = self.sagas.get_mut(&id)?;
-            if !saga.queued.contains(step) {
+            if let Some(priority) = priority {
                 saga.queued.insert(step);
                 self.lanes.push(&self.config, &saga.state, step, priority);
             } else if saga.state.is_woken(step) {

@@ -21,13 +21,13 @@ pub(super) const CHILD: DefinitionId = DefinitionId(1);
 pub(super) type ParentStep = (SagaId, StepId);
 
 /// The parts of a child's key.
-pub(super) struct Lineage<'a> {
+pub(super) struct ChildKey<'a> {
     parent_key: &'a str,
     step: &'a str,
     pub(super) call_key: &'a str,
 }
 
-impl<'a> Lineage<'a> {
+impl<'a> ChildKey<'a> {
     fn parse(key: &'a str) -> Option<Self> {
         let (rest, call_key) = key.rsplit_once('/')?;
         let (parent_key, step) = rest.rsplit_once('/')?;
@@ -54,8 +54,8 @@ impl Workflow {
         self.progress.definition == CHILD
     }
 
-    pub(super) fn lineage(&self) -> Option<Lineage<'_>> {
-        if self.is_child() { Lineage::parse(&self.key) } else { None }
+    pub(super) fn lineage(&self) -> Option<ChildKey<'_>> {
+        if self.is_child() { ChildKey::parse(&self.key) } else { None }
     }
 }
 
@@ -127,7 +127,7 @@ impl Families {
 impl Engine {
     /// The step whose child would have this `key`.
     pub(super) fn parent_step_of(&self, key: &str) -> Option<ParentStep> {
-        let lineage = Lineage::parse(key)?;
+        let lineage = ChildKey::parse(key)?;
         let parent = self.saga_of(lineage.parent_key)?;
         let step = parent.step_named(lineage.step)?;
         (parent.call_key(step, Action::Do) == lineage.call_key).then_some((parent.id, step))

@@ -16,12 +16,12 @@ pub(super) enum CallClass {
 }
 
 /// The class, the rank, and a number that orders the calls of that rank by their arrival.
-type Position = (CallClass, SagaId, u64);
+type CallPosition = (CallClass, SagaId, u64);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct CallQueue {
-    calls: BTreeMap<Position, Waiting>,
-    positions: BTreeMap<(SagaId, StepId), Position>,
+    calls: BTreeMap<CallPosition, Waiting>,
+    positions: BTreeMap<(SagaId, StepId), CallPosition>,
 }
 
 impl CallQueue {

@@ -234,6 +234,12 @@ impl Engine {
         matches!(image.get(ID_FLOOR), Some(Cell::Recovered { .. }))
     }
 
+    /// As [`holds_starts`](Self::holds_starts), for the engine that would recover from `image`.
+    #[cfg(all(feature = "raft", feature = "wire"))]
+    pub(crate) fn holds_starts_in(image: &Image<Cell, Entry>) -> bool {
+        matches!(image.get(ID_FLOOR), Some(Cell::Recovered { holds_starts: true, .. }))
+    }
+
     /// Replays one entry of the journal during recovery.
     ///
     /// Compaction may have discarded the first `Entry::Saga` of a saga but kept some of its events. `orphans`

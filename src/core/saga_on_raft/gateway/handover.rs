@@ -129,7 +129,9 @@ impl Gateway {
         let has_failed = match returned {
             // An open breaker hides the failures of a broken route behind `NotSent`.
             Returned::Failed(_) | Returned::NotSent(_) => true,
-            Returned::Done(_) | Returned::Refused(_) | Returned::Unstorable(_) => false,
+            Returned::Done(_) | Returned::Child { .. } | Returned::Refused(_) | Returned::Unstorable(_) => {
+                false
+            }
             // Count "not yet" as a success. A polling step may have no other success for days, and its
             // occasional failures must not add up to a leadership transfer.
             Returned::NotYet(_) => false,

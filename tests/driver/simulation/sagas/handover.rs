@@ -186,7 +186,7 @@ fn a_dead_mail_server_cancels_no_order() {
             start_each(&nodes, &order, key..key + 1).await;
             sim.sleep(4 * SECOND).await;
         }
-        let await_report = async |sagas: Sagas| loop {
+        let await_report = async |sagas: &Sagas| loop {
             if let Event::YieldDeferred { description, .. } =
                 sagas.cluster().next_event_async().await.unwrap()
             {

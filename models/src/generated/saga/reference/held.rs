@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate::saga::workflow::{Refusal, Remedy, WallTime, Work};
 use quorate::saga::{Cause, Kind};
 
-use super::{Rules, Saga, step_id};
+use super::{Poll, Rules, Saga, step_id};
 
 impl Saga {
     pub(in super::super) fn cancel_held(&mut self, rules: Rules) -> Result<(), Refusal> {
@@ -24,6 +24,9 @@ impl Saga {
         for step in self.steps.iter_mut().filter(|step| !matches!(step.defined.work, Work::Sleep(_))) {
             step.wakes_at = None;
             step.backoff = (WallTime(0), WallTime(0));
+            if step.poll == Poll::Pauses {
+                step.poll = Poll::Nothing;
+            }
         }
         Ok(())
     }
