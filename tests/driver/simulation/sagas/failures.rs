@@ -159,6 +159,8 @@ fn the_cause_outlasts_each_end_of_a_compensation() {
             }
         };
         let saga = Saga::new("s").step("reserve", reserve, release).policy(twice);
+        // The crash uses up an attempt too.
+        let saga = saga.policy(|policy| policy.max_undo_attempts = 3);
         let mut sagas = open(&saga);
         ok(sagas.start(&saga, "a", &()));
         log.await_lines(2);
