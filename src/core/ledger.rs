@@ -65,6 +65,7 @@
 mod arbitrary_impls;
 #[cfg(feature = "serde")]
 mod serial;
+mod timer_tree;
 mod timers;
 
 use alloc::collections::VecDeque;

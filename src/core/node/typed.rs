@@ -318,7 +318,7 @@ impl<Mc: Machine> TypedNode<Mc> {
 
     /// The earliest of the `wanted` timers.
     pub(crate) fn next_timer(&self, wanted: impl Fn(Mc::Timer) -> bool) -> Option<(Time, Mc::Timer)> {
-        self.ledger.timers().iter().filter(|(timer, _)| wanted(*timer)).map(|(timer, due)| (due, timer)).min()
+        self.ledger.timers().earliest(wanted)
     }
 
     /// Fires the earliest of the `wanted` timers, if it is due by `limit`. Returns whether a timer fired.

@@ -11,3 +11,4 @@ mod ledger;
 mod permute;
 #[cfg(all(feature = "commit", feature = "saga", feature = "serde"))]
 mod state;
+mod timers;
