@@ -6,9 +6,8 @@ use quorate::driver::service::{BackupError, DiskService, DiskStateMachine, Recov
 
 use crate::kind::{Kind, Salvage};
 use crate::restore::progress;
-use crate::{
-    Command, Error, Mounted, NodeOptions, Recover, Restore, Run, exit_on_early_signals, on_stop_signal,
-};
+use crate::signals::stop_service_on_signals;
+use crate::{Command, Error, Mounted, NodeOptions, Recover, Restore, Run, exit_on_early_signals};
 
 impl<N: NodeOptions> Command<N> {
     /// As [`run`](Self::run), for a state on disk. `restore` and `recover` open the database with `options`.
@@ -52,8 +51,7 @@ impl<N: NodeOptions> Run<N> {
     ) -> Result<Mounted<DiskService<D>>, Error> {
         exit_on_early_signals()?;
         let mounted = self.start_on_disk_without_signals::<D>(options)?;
-        let service = mounted.node().clone();
-        on_stop_signal(move || service.shutdown_gracefully())?;
+        stop_service_on_signals(mounted.node().clone())?;
         Ok(mounted)
     }
 

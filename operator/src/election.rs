@@ -32,7 +32,7 @@ impl ElectionTimeout {
     /// | `request_timeout` | at least that time plus the value |
     /// | `limits.connect_timeout` | at least the value |
     ///
-    /// For sagas, 150 ms is the default of a service, and so selects their own default of 1 s.
+    /// Sagas never use less than their own default of 1 s.
     pub fn apply(self, setup: &mut Setup) {
         let Some(shortest) = self.0 else { return };
         let raft = &mut setup.config.raft;

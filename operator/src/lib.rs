@@ -8,6 +8,8 @@
 //!
 //! For a [state on disk](quorate::driver::service::DiskStateMachine), call [`Command::run_on_disk`] and [`Run::start_on_disk`].
 //!
+//! For a service and its sagas in one process, add `ColocatedCommand` and `ColocatedRun`: see [`docs/operate/colocated.md`].
+//!
 //! All commands block. They print results to standard output, and progress to standard error.
 //!
 //! # Access
@@ -17,6 +19,7 @@
 //! The [HTTP endpoint](Monitoring) changes nothing, and exports no data of the state machine.
 //!
 //! [`docs/operate/commands.md`]: ../quorate/manual/commands/index.html
+//! [`docs/operate/colocated.md`]: ../quorate/manual/colocated/index.html
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -27,6 +30,8 @@ mod acceptor;
 mod backup;
 #[cfg(feature = "tls")]
 mod certificates;
+#[cfg(feature = "saga")]
+mod colocated;
 mod disk;
 mod election;
 mod error;
@@ -63,6 +68,8 @@ use self::kind::{InMemory, Kind};
 pub use backup::{Backup, Verify};
 #[cfg(feature = "tls")]
 pub use certificates::Certificates;
+#[cfg(feature = "saga")]
+pub use colocated::{Colocated, ColocatedCommand, ColocatedRun};
 pub use election::ElectionTimeout;
 pub use error::Error;
 pub use http::Monitoring;
@@ -135,3 +142,7 @@ struct Manual;
 #[cfg(all(doctest, feature = "saga"))]
 #[doc = include_str!("../../docs/operate/saga-clusters.md")]
 struct SagaManual;
+
+#[cfg(all(doctest, feature = "saga"))]
+#[doc = include_str!("../../docs/operate/colocated.md")]
+struct ColocatedManual;

@@ -10,9 +10,9 @@ use quorate::driver::{Endpoint, LogQueue, StartError, StoreError};
 use quorate::durable::RecoverError;
 use quorate::id::{ClusterId, NodeId};
 
-use crate::output::{log_event, print};
+use crate::output::{log_node, print};
 use crate::{
-    ElectionTimeout, Error, Monitoring, NetworkArgs, RequestTimeout, Server, exit_on_early_signals,
+    ElectionTimeout, Error, Monitoring, NetworkArgs, Operated, RequestTimeout, Server, exit_on_early_signals,
     parse_size, stop_on_signals,
 };
 
@@ -201,19 +201,19 @@ impl<N: NodeOptions> Run<N> {
 
     /// Starts the node by calling `start`, which differs between states in memory and on disk. Adds advice
     /// for the operator to common errors.
-    pub(crate) fn open<T>(
+    pub(crate) fn open<T: Operated>(
         &self,
         start: impl FnOnce(Setup, &Path) -> Result<T, StartError>,
     ) -> Result<T, Error> {
         let (directory, setup) = (self.node.directory(), self.node.setup()?);
         let me = setup.options.identity.node;
-        log_opening(me, directory);
+        log_opening::<T>(me, directory);
         start(setup, directory).map_err(|error| explain_start(error, me, directory))
     }
 }
 
-pub(crate) fn log_opening(NodeId(me): NodeId, directory: &Path) {
-    log_event(format_args!("node {me}: opens its store in {}", directory.display()));
+pub(crate) fn log_opening<N: Operated>(me: NodeId, directory: &Path) {
+    log_node::<N>(me, format_args!("opens its store in {}", directory.display()));
     // Flush the log queue now. If the start fails, the process exits, and the line would be lost.
     LogQueue::flush_all();
 }

@@ -24,6 +24,9 @@ pub trait Operated: Clone + Send + Sync + 'static {
     /// The answers to them. One has at most 1 MiB of JSON.
     type Answer: Serialize + DeserializeOwned;
 
+    /// What the log calls this kind of node. Each line begins with this name and the node's id.
+    const LOG_NAME: &'static str = "node";
+
     /// As [`Service::health`]. It decides the probes, so it must not wait for the node.
     fn health(&self) -> Health;
 

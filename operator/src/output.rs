@@ -6,6 +6,9 @@ use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use quorate::driver::LogQueue;
+use quorate::id::NodeId;
+
+use crate::Operated;
 
 /// The shortest time between two lines of progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -19,6 +22,11 @@ pub(crate) fn print(text: impl Display) {
 /// block if nobody reads that output.
 pub(crate) fn log_event(text: impl Display) {
     LogQueue::stderr().print(text);
+}
+
+/// Logs an event of the node `me`, whose kind is `N`.
+pub(crate) fn log_node<N: Operated>(NodeId(me): NodeId, event: impl Display) {
+    log_event(format_args!("{} {me}: {event}", N::LOG_NAME));
 }
 
 /// Prints a command's progress to standard error.

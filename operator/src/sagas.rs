@@ -12,9 +12,9 @@ use quorate::driver::{StartError, StoreError};
 use crate::error::cannot;
 use crate::node::{explain_start, log_opening};
 use crate::output::log;
+use crate::signals::stop_sagas_on_signals;
 use crate::{
     Error, Init, Members, Mounted, NodeArgs, NodeOptions, Run, Status, ask_node, exit_on_early_signals,
-    on_stop_signal,
 };
 use node::{SagaRequest, SagaView};
 
@@ -24,6 +24,8 @@ pub use recover::RecoverSagas;
 const DEFAULT_LIMIT: usize = 100;
 
 /// All operator commands for sagas, for `#[command(flatten)]`. To run a node, add [`Run`], and call [`Run::start_sagas`].
+///
+/// Their names collide with those of [`Command`](crate::Command). Beside that, use [`ColocatedCommand`](crate::ColocatedCommand).
 #[derive(Clone, Debug, PartialEq, Eq, clap::Subcommand)]
 #[command(about = None, long_about = None)]
 #[non_exhaustive]
@@ -47,7 +49,7 @@ impl<N: NodeOptions> SagaCommand<N> {
     /// Those of the command. Return them from `main`, which prints them and exits with a failure.
     pub fn run(&self, setup: Setup) -> Result<(), Error> {
         match self {
-            Self::Init(init) => init.create(|node, directory| setup.replicated_as(node).create(directory)),
+            Self::Init(init) => init.run_for_sagas(setup),
             Self::Status(status) => status.run(),
             Self::Members(members) => members.run(),
             Self::Sagas(sagas) => sagas.run_with(&setup),
@@ -57,6 +59,12 @@ impl<N: NodeOptions> SagaCommand<N> {
             #[cfg(feature = "tls")]
             Self::Certificates(certificates) => certificates.run(),
         }
+    }
+}
+
+impl<N: NodeOptions> Init<N> {
+    pub(crate) fn run_for_sagas(&self, setup: Setup) -> Result<(), Error> {
+        self.create(|node, directory| setup.replicated_as(node).create(directory))
     }
 }
 
@@ -85,13 +93,13 @@ impl<N: NodeOptions> Run<N> {
             setup.request_timeout = node.config.request_timeout;
         }
         let me = node.options.identity.node;
-        log_opening(me, directory);
+        log_opening::<Sagas>(me, directory);
         let sagas = setup
             .replicated_as(node)
             .start(directory)
             .map_err(|error| explain_start(error, me, directory))?;
         let mounted = Mounted::new(&sagas, directory, &self.monitoring)?;
-        on_stop_signal(move || sagas.shutdown())?;
+        stop_sagas_on_signals(sagas)?;
         Ok(mounted)
     }
 }
@@ -198,7 +206,7 @@ impl SagaAdmin {
         self.run_with(&Setup::new())
     }
 
-    fn run_with(&self, setup: &Setup) -> Result<(), Error> {
+    pub(crate) fn run_with(&self, setup: &Setup) -> Result<(), Error> {
         let request = match self.action.clone() {
             Action::List { stuck, all, after, limit } => {
                 let unless_stuck = if all { Filter::All } else { Filter::Open };

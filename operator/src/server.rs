@@ -13,7 +13,7 @@ use quorate::replicated::{self, Cause};
 
 use crate::acceptor::Acceptor;
 use crate::error::cannot;
-use crate::output::log_event;
+use crate::output::log_node;
 use crate::protocol::{Request, Response, SILENCE_TIMEOUT, receive, send};
 use crate::report::Report;
 use crate::socket::{self, Stream};
@@ -22,7 +22,7 @@ use crate::{Error, Monitoring, Operated, http};
 
 /// Answers operators and monitors for a running service, on threads of its own. It uses at most 20 descriptors.
 #[must_use = "dropping it closes its sockets"]
-pub struct Server<S: Served>(Mounted<Service<S>>);
+pub struct Server<S: Served>(pub(crate) Mounted<Service<S>>);
 
 impl<S: Served> Server<S> {
     /// Opens the [socket for commands](crate#access) in the node's `directory`, and the HTTP endpoint if one is asked for.
@@ -92,20 +92,26 @@ impl<N: Operated> Mounted<N> {
     /// # Errors
     /// The node has stopped because of a failure.
     pub fn join(self) -> Result<(), Error> {
-        let me = self.node.health().node.0;
+        let me = self.node.health().node;
+        self.log_events();
+        let outcome = self.node.join().inspect(|()| log_node::<N>(me, "stopped"));
+        LogQueue::flush_all();
+        outcome.map_err(Error::Node)
+    }
+
+    /// Prints the node's events until it has stopped.
+    pub(crate) fn log_events(&self) {
+        let me = self.node.health().node;
         let mut last = String::new();
         while let Some(event) = self.node.next_event() {
             // Skip consecutive duplicates. A peer that we reject keeps retrying, and would flood the log with
             // the same line.
             let line = describe(&event);
             if line != last {
-                log_event(format_args!("node {me}: {line}"));
+                log_node::<N>(me, &line);
                 last = line;
             }
         }
-        let outcome = self.node.join().inspect(|()| log_event(format_args!("node {me}: stopped")));
-        LogQueue::flush_all();
-        outcome.map_err(Error::Node)
     }
 }
 

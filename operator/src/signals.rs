@@ -4,7 +4,10 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 #[cfg(unix)]
 use std::sync::{Arc, LazyLock};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
+use quorate::driver::running::RunningNode;
 use quorate::driver::service::{Served, Service};
 
 use crate::Error;
@@ -18,8 +21,15 @@ const SIGNAL_STATUS: i32 = 128;
 #[cfg(unix)]
 static IS_EARLY: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| Arc::new(AtomicBool::new(true)));
 
+/// The nodes of sagas that a signal stops. Their steps may call a service of this process, so services stop after them.
+static SAGAS: Mutex<Vec<Box<dyn RunningNode>>> = Mutex::new(Vec::new());
+/// How often a service checks whether `SAGAS` have stopped.
+const SAGAS_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
 /// Makes SIGTERM and SIGINT [stop the node gracefully](Service::shutdown_gracefully): a leader first transfers its leadership.
 /// A second signal ends the process at once. The program must exit when [`Service::join`] returns.
+///
+/// If this process has started sagas with `Run::start_sagas`, the service keeps serving their steps until they have stopped.
 ///
 /// SIGHUP no longer ends the process: tools send it after a renewal of certificates, which a node reloads by itself. Nor does
 /// SIGXFSZ, so a write beyond the limit on the size of files stops the node with a reason.
@@ -29,11 +39,31 @@ static IS_EARLY: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| Arc::new(AtomicBoo
 /// # Errors
 /// The operating system refuses the handlers or their thread.
 pub fn stop_on_signals<S: Served>(service: &Service<S>) -> Result<(), Error> {
-    let service = service.clone();
-    on_stop_signal(move || service.shutdown_gracefully())
+    stop_service_on_signals(service.clone())
 }
 
-/// As [`stop_on_signals`], for any other kind of node: the first signal calls `stop`.
+pub(crate) fn stop_service_on_signals(service: impl RunningNode + 'static) -> Result<(), Error> {
+    let sagas_run = || SAGAS.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|it| it.is_live());
+    on_stop_signal(move || {
+        // `join` would also wait for a blocking step that hangs, so we poll instead. While this thread waits,
+        // the thread that has stopped the sagas handles a second signal.
+        while sagas_run() {
+            std::thread::sleep(SAGAS_POLL_INTERVAL);
+        }
+        service.shutdown_gracefully();
+    })
+}
+
+#[cfg(feature = "saga")]
+pub(crate) fn stop_sagas_on_signals(sagas: quorate::driver::sagas::Sagas) -> Result<(), Error> {
+    let stopped = sagas.clone();
+    on_stop_signal(move || stopped.shutdown())?;
+    // Add the node only now that it has a handler. Otherwise a service could wait for sagas that nothing stops.
+    SAGAS.lock().unwrap_or_else(PoisonError::into_inner).push(Box::new(sagas));
+    Ok(())
+}
+
+/// As [`stop_on_signals`], for any other kind of node: the first signal calls `stop`, without waiting for any sagas.
 ///
 /// # Errors
 /// The operating system refuses the handlers or their thread.

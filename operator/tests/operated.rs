@@ -2,6 +2,9 @@
 #![allow(clippy::disallowed_methods, reason = "a program with threads")]
 
 #[cfg(feature = "saga")]
+#[path = "operated/colocated.rs"]
+mod colocated;
+#[cfg(feature = "saga")]
 #[path = "operated/shop.rs"]
 mod shop;
 
@@ -27,6 +30,9 @@ enum Cli {
     #[cfg(feature = "saga")]
     #[command(subcommand)]
     Shop(shop::Shop),
+    #[cfg(feature = "saga")]
+    #[command(subcommand)]
+    Both(colocated::Both),
 }
 
 #[derive(clap::Args)]
@@ -88,6 +94,8 @@ fn main() -> Result<(), Error> {
         Cli::Operate(command) => return command.run::<Numbers>(),
         #[cfg(feature = "saga")]
         Cli::Shop(shop) => return shop::main(shop),
+        #[cfg(feature = "saga")]
+        Cli::Both(both) => return colocated::main(both),
     };
     let clients = TcpListener::bind(run.node.client).map_err(|error| error.to_string())?;
     let server = run.start::<Numbers>()?;

@@ -99,6 +99,8 @@ impl Operated for Sagas {
     type Request = SagaRequest;
     type Answer = Vec<SagaView>;
 
+    const LOG_NAME: &'static str = "saga node";
+
     fn health(&self) -> Health {
         self.cluster().health()
     }

@@ -73,3 +73,20 @@ fn a_program_keeps_its_own_election_timeout() {
     let default = Delay::between(Duration::from_millis(150), Duration::from_millis(300));
     assert_eq!(own.node.setup().unwrap().config.raft.election_timeout, default);
 }
+
+#[cfg(feature = "saga")]
+#[test]
+fn sagas_never_get_a_shorter_timeout_than_their_default() {
+    let times = ["50ms", "149ms", "150ms", "151ms", "600ms", "1s", "1001ms", "2s"];
+    let found = times.map(|time| {
+        let raft = quorate::driver::sagas::Setup::new().replicated_as(setup(time).unwrap()).raft.unwrap();
+        raft.validate(NodeId(1)).unwrap();
+        assert_eq!(raft.election_timeout.max, raft.election_timeout.min * 2, "{time}");
+        raft.election_timeout.min.as_millis()
+    });
+    assert_eq!(found, [1000, 1000, 1000, 1000, 1000, 1000, 1001, 2000]);
+
+    let mut hasty = setup("100ms").unwrap();
+    hasty.config.raft.disk_timeout = Duration::from_millis(400);
+    quorate::driver::sagas::Setup::new().replicated_as(hasty).raft.unwrap().validate(NodeId(1)).unwrap();
+}

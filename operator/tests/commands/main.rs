@@ -3,6 +3,8 @@
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "processes run in real time")]
 
 mod cluster;
+#[cfg(feature = "saga")]
+mod colocated;
 mod disasters;
 mod election;
 #[cfg(target_os = "linux")]

@@ -80,30 +80,50 @@ impl core::error::Error for LinkError {}
 /// Receives each [`LinkError`]. The default prints to standard error, at most one line a minute for each kind and peer.
 /// It prints each new problem of this node's own certificate at once.
 #[derive(Clone)]
-pub struct OnLinkError(Arc<dyn Fn(LinkError) + Send + Sync + RefUnwindSafe>);
+pub struct OnLinkError {
+    report: Arc<dyn Fn(LinkError) + Send + Sync + RefUnwindSafe>,
+    #[cfg_attr(
+        not(all(feature = "saga", feature = "raft")),
+        allow(dead_code, reason = "only sagas set a prefix")
+    )]
+    is_default: bool,
+}
 
 impl OnLinkError {
     /// Calls `report` in a task of the node, so it must not block: print with a [`LogQueue`](crate::driver::LogQueue).
     /// Any host that reaches the node's port can cause calls.
     pub fn new(report: impl FnMut(LinkError) + Send + 'static) -> Self {
         let report = Mutex::new(report);
-        Self(Arc::new(move |error| lock(&report)(error)))
+        Self { report: Arc::new(move |error| lock(&report)(error)), is_default: false }
+    }
+
+    fn printing(prefix: String) -> Self {
+        let mut throttle = Throttle::new(PRINT_INTERVAL);
+        let print = move |error: LinkError| {
+            if error.is_due(&mut throttle) {
+                print_problem(&format_args!("{prefix}{error}"));
+            }
+        };
+        Self { is_default: true, ..Self::new(print) }
+    }
+
+    /// Makes the default print `prefix` before each text. A function of the application is kept.
+    #[cfg(all(feature = "saga", feature = "raft"))]
+    pub(in crate::driver) fn prefix_default(&mut self, prefix: &str) {
+        if self.is_default {
+            *self = Self::printing(prefix.to_owned());
+        }
     }
 
     pub(in crate::driver) fn report(&self, error: LinkError) {
         event!(warn, "{error}");
-        self.0(error);
+        (self.report)(error);
     }
 }
 
 impl Default for OnLinkError {
     fn default() -> Self {
-        let mut throttle = Throttle::new(PRINT_INTERVAL);
-        Self::new(move |error| {
-            if error.is_due(&mut throttle) {
-                print_problem(&error);
-            }
-        })
+        Self::printing(String::new())
     }
 }
 

@@ -63,29 +63,49 @@ impl core::error::Error for Undeliverable {}
 
 /// Receives each [`Undeliverable`]. The default prints at most one line in 10 s to standard error.
 #[derive(Clone)]
-pub struct OnUndeliverable(Arc<dyn Fn(Undeliverable) + Send + Sync + RefUnwindSafe>);
+pub struct OnUndeliverable {
+    report: Arc<dyn Fn(Undeliverable) + Send + Sync + RefUnwindSafe>,
+    #[cfg_attr(
+        not(all(feature = "saga", feature = "raft")),
+        allow(dead_code, reason = "only sagas set a prefix")
+    )]
+    is_default: bool,
+}
 
 impl OnUndeliverable {
     /// Calls `report` in the task of the connection, so it must not block.
     pub fn new(report: impl FnMut(Undeliverable) + Send + 'static) -> Self {
         let report = Mutex::new(report);
-        Self(Arc::new(move |message| lock(&report)(message)))
+        Self { report: Arc::new(move |message| lock(&report)(message)), is_default: false }
+    }
+
+    fn printing(prefix: String) -> Self {
+        let mut throttle = Throttle::new(PRINT_INTERVAL);
+        let print = move |message: Undeliverable| {
+            if throttle.admits(()) {
+                print_problem(&format_args!("{prefix}{message}"));
+            }
+        };
+        Self { is_default: true, ..Self::new(print) }
+    }
+
+    /// Makes the default print `prefix` before each text. A function of the application is kept.
+    #[cfg(all(feature = "saga", feature = "raft"))]
+    pub(in crate::driver) fn prefix_default(&mut self, prefix: &str) {
+        if self.is_default {
+            *self = Self::printing(prefix.to_owned());
+        }
     }
 
     pub(super) fn report(&self, message: Undeliverable) {
         event!(warn, "{message}");
-        self.0(message);
+        (self.report)(message);
     }
 }
 
 impl Default for OnUndeliverable {
     fn default() -> Self {
-        let mut throttle = Throttle::new(PRINT_INTERVAL);
-        Self::new(move |message| {
-            if throttle.admits(()) {
-                print_problem(&message);
-            }
-        })
+        Self::printing(String::new())
     }
 }
 

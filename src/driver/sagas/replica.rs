@@ -100,16 +100,18 @@ impl Setup {
 
     /// As [`replicated`](Self::replicated), for a program that describes its node as that of a service, as `quorate-operator` does.
     ///
-    /// The ids, the addresses, TLS and the configuration of Raft come from `node`. An election timeout that is still a service's
-    /// default becomes that of sagas. The runtime and the driver's limits remain those of this setup. The lower `max_level` applies.
+    /// The ids, the addresses, TLS and the configuration of Raft come from `node`. The election timeout is at least that of sagas, 1 to 2 s;
+    /// for a shorter one, change [`raft`](Self::raft) afterwards. The runtime and the driver's limits remain those of this setup. The
+    /// lower `max_level` applies.
     #[must_use]
     pub fn replicated_as(self, node: service::Setup) -> Self {
         let Identity { cluster, node: me } = node.options.identity;
         let mut setup = self.replicated(cluster, me, node.nodes().clone());
         let mut raft = node.config.raft;
-        if raft.election_timeout == raft::Config::new(cluster, [me]).election_timeout {
-            raft.election_timeout = Self::ELECTION_TIMEOUT;
-        }
+        let (given, least) = (raft.election_timeout, Self::ELECTION_TIMEOUT);
+        raft.election_timeout = Delay::between(given.min.max(least.min), given.max.max(least.max));
+        // Raft rejects a `disk_timeout` below the longest election timeout, which we may just have raised.
+        raft.disk_timeout = raft.disk_timeout.max(least.max);
         setup.raft = Some(raft);
         setup.max_level = setup.max_level.min(node.config.max_level.try_into().unwrap_or(u8::MAX));
         setup.own.listed = node.own.listed.and(setup.own.listed);
@@ -118,6 +120,10 @@ impl Setup {
         setup.options.runtime = own.runtime;
         setup.options.limits = own.limits;
         setup.options.insecure |= own.insecure;
+        // A service in this process may have the same node id, so say which of the two has a problem.
+        let prefix = format!("saga node {}: ", me.0);
+        setup.options.on_link_error.prefix_default(&prefix);
+        setup.options.on_undeliverable.prefix_default(&prefix);
         // If TLS was configured on this setup but not on `node`, keep it. Replacing the options must not
         // silently turn it off.
         #[cfg(feature = "driver-tls")]
