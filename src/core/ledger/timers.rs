@@ -5,6 +5,7 @@
 //! the model checker must not see that history. So equality, hashing and serialisation use only the timers in the
 //! order of their names.
 
+use alloc::vec::Vec;
 use core::fmt;
 use core::hash::{Hash, Hasher};
 
@@ -190,7 +191,7 @@ impl<T: Hash> Hash for Timers<T> {
 
 impl<T: fmt::Debug> fmt::Debug for Timers<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Timers").field("set", &alloc::vec::Vec::from_iter(self.by_name())).finish()
+        f.debug_struct("Timers").field("set", &Vec::from_iter(self.by_name())).finish()
     }
 }
 
