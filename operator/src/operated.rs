@@ -30,6 +30,11 @@ pub trait Operated: Clone + Send + Sync + 'static {
     /// As [`Service::health`]. It decides the probes, so it must not wait for the node.
     fn health(&self) -> Health;
 
+    /// Lines that `status` prints after the health: conditions of this kind of node that need an operator. By default there are none.
+    fn warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// The text of `/metrics`.
     fn prometheus(&self) -> String {
         self.health().to_prometheus()

@@ -43,6 +43,9 @@ pub(crate) struct Report {
     certificate_expired: bool,
     /// Why the node has refused to load the TLS files that are now on disk, and still uses the previous ones.
     tls_refusal: Option<String>,
+    /// As `Operated::warnings`.
+    #[serde(default)]
+    pub(crate) warnings: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -103,6 +106,7 @@ impl Report {
             peers: health.peers.iter().map(PeerReport::new).collect(),
             certificate_expired: health.is_certificate_expired,
             tls_refusal: health.tls_refusal.clone(),
+            warnings: Vec::new(),
         }
     }
 

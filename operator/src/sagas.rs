@@ -174,24 +174,17 @@ enum Action {
         #[arg(long)]
         held: bool,
     },
-    /// Gives up a stuck step for good. Effects may remain, which `show` names once the saga has ended.
+    /// Gives up a stuck or polling step for good. Effects may remain, which `show` names once the saga has ended.
     GiveUp {
         /// The key of the saga.
         key: String,
-        /// The stuck step. For a paused or held saga any step will do, and nothing is compensated.
+        /// The stuck or polling step. For a paused or held saga any step will do, and nothing is compensated.
         step: String,
     },
-    /// Lets a saga continue that is held after `recover`. First record what the other systems have done for it.
+    /// Lets a saga and its children continue after `recover`. First record what the other systems have done for them.
     Release {
         /// The key of the saga.
-        #[arg(required_unless_present = "all", conflicts_with_all = ["all", "reconciled_up_to"])]
-        key: Option<String>,
-        /// Releases all held sagas up to a number. New sagas are still held.
-        #[arg(long, requires = "reconciled_up_to")]
-        all: bool,
-        /// Confirms that you have reconciled every held saga up to this number, as `list` prints it.
-        #[arg(long, value_name = "NUMBER")]
-        reconciled_up_to: Option<u64>,
+        key: String,
     },
     /// Stops holding new sagas after `recover`. First start every saga that the old cluster may have run.
     LiftHold,
@@ -230,10 +223,7 @@ impl SagaAdmin {
             Action::Retry { key, step } => SagaRequest::Retry { key, step },
             Action::Cancel { key, held: false } => SagaRequest::Cancel { key },
             Action::Cancel { key, held: true } => SagaRequest::CancelHeld { key },
-            Action::Release { key: Some(key), .. } => SagaRequest::Release { key },
-            Action::Release { reconciled_up_to, .. } => {
-                return self.release_up_to(reconciled_up_to.unwrap_or(0));
-            }
+            Action::Release { key } => SagaRequest::Release { key },
             Action::LiftHold => {
                 self.ask(&SagaRequest::LiftHold)?;
                 log("new sagas run again. Those that are held stay held: see `sagas list --stuck`");
@@ -252,14 +242,6 @@ impl SagaAdmin {
         };
         let next_page = |after| first.take().unwrap_or_else(|| ask(after));
         print_pages(next_page, after, limit.unwrap_or(DEFAULT_LIMIT), self.form(headline))
-    }
-
-    fn release_up_to(&self, last: u64) -> Result<(), Error> {
-        while !self.ask(&SagaRequest::ReleaseUpTo { last })?.is_empty() {}
-        log(format_args!(
-            "released the held sagas up to number {last}, except any whose definition is missing: see `sagas list --stuck`"
-        ));
-        Ok(())
     }
 
     fn ask(&self, request: &SagaRequest) -> Result<Vec<SagaView>, Error> {

@@ -20,6 +20,10 @@ use crate::socket::{self, Stream};
 use crate::upload::send_backup;
 use crate::{Error, Monitoring, Operated, http};
 
+/// How `status` and the log name the hold after a disaster recovery.
+pub(crate) const HOLD: &str =
+    "holds every new saga after a recovery: reconcile and release the held ones, and run `sagas lift-hold`";
+
 /// Answers operators and monitors for a running service, on threads of its own. It uses at most 20 descriptors.
 #[must_use = "dropping it closes its sockets"]
 pub struct Server<S: Served>(pub(crate) Mounted<Service<S>>);
@@ -154,6 +158,8 @@ fn describe(event: &Event) -> String {
         Event::ArchiveFull { bytes, max_bytes, .. } => format!(
             "rejects new sagas: the archive has {bytes} of {max_bytes} bytes. Raise max_archive_bytes, or shorten the retention"
         ),
+        Event::YieldDeferred { description, .. } => description.clone(),
+        Event::SagasHeld => HOLD.to_owned(),
         other => format!("{other:?}"),
     }
 }
@@ -164,8 +170,11 @@ fn serve(node: &impl Operated, stream: &Stream) -> io::Result<()> {
     let response = match receive(&mut BufReader::new(stream)) {
         Ok(Request::Status) => {
             let health = node.health();
-            let report = Report::new(&health, &node.members(), node.joining_store());
-            Response::Status { text: health.to_string(), report: report.into() }
+            let mut report = Report::new(&health, &node.members(), node.joining_store());
+            report.warnings = node.warnings();
+            let text =
+                report.warnings.iter().fold(health.to_string(), |text, line| format!("{text}\n{line}"));
+            Response::Status { text, report: report.into() }
         }
         Ok(Request::Change(changes)) => match node.change_members(changes) {
             Ok(()) => Response::Done,

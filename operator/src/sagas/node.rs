@@ -32,7 +32,6 @@ pub enum SagaRequest {
     Resolve { key: String, step: String, resolution: Resolution },
     CancelHeld { key: String },
     Release { key: String },
-    ReleaseUpTo { last: u64 },
     LiftHold,
 }
 
@@ -42,6 +41,9 @@ pub enum SagaRequest {
 pub struct SagaView {
     pub(super) id: u64,
     key: String,
+    /// The key of the saga that has started this one as its child.
+    #[serde(default)]
+    parent: Option<String>,
     name: String,
     version: quorate::saga::Version,
     status: Status,
@@ -81,6 +83,7 @@ impl SagaView {
         Self {
             id: report.id().0,
             key: report.key().to_owned(),
+            parent: report.parent_key().map(str::to_owned),
             name: state.outline.name.to_string(),
             version: state.progress.version,
             status: report.status(),
@@ -103,6 +106,11 @@ impl Operated for Sagas {
 
     fn health(&self) -> Health {
         self.cluster().health()
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let is_held = self.statistics().holds_starts == Some(true);
+        is_held.then(|| crate::server::HOLD.to_owned()).into_iter().collect()
     }
 
     fn prometheus(&self) -> String {
@@ -161,7 +169,6 @@ fn carry_out(sagas: &Sagas, request: SagaRequest) -> Result<Vec<Report>, sagas::
         SagaRequest::Resolve { key, step, resolution } => sagas.resolve(&key, &step, resolution).wait(),
         SagaRequest::CancelHeld { key } => sagas.cancel_held(&key).wait(),
         SagaRequest::Release { key } => sagas.release(&key).wait(),
-        SagaRequest::ReleaseUpTo { last } => return sagas.release_reconciled_up_to(SagaId(last)).wait(),
         SagaRequest::LiftHold => return sagas.lift_hold().wait().map(|()| Vec::new()),
     };
     Ok(vec![report?])

@@ -91,8 +91,10 @@ fn an_operator_recovers_a_cluster_and_releases_its_sagas() {
         assert_contains(&cluster.succeeds(&format!("sagas {finding} --dir @2")), "Held");
     }
     assert_contains(&cluster.succeeds("sagas release paid --dir @2"), "Completed");
-    cluster.fails("sagas release --all --dir @2", "--reconciled-up-to");
-    cluster.succeeds("sagas release --all --reconciled-up-to 4 --dir @2");
+    assert_contains(&cluster.succeeds("status --dir @2"), "sagas lift-hold");
+    for key in ["unpaid", "cancelled", "new"] {
+        cluster.succeeds(&format!("sagas release {key} --dir @2"));
+    }
     for (key, status) in
         [("unpaid", "Compensated"), ("cancelled", "Compensated"), ("new", "Completed"), ("later", "Held")]
     {
@@ -100,6 +102,7 @@ fn an_operator_recovers_a_cluster_and_releases_its_sagas() {
     }
     cluster.succeeds("sagas lift-hold --dir @2");
     await_order(&cluster, 2, "after", "Completed");
+    assert!(!cluster.succeeds("status --dir @1").contains("sagas lift-hold"));
     assert_eq!(
         cluster.succeeds("sagas list --stuck --dir @2").lines().count(),
         2,

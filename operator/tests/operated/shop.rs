@@ -5,7 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::thread;
 
-use quorate::driver::sagas::{Failure, Saga, Sagas, Setup, Step};
+use quorate::driver::sagas::{Failure, Saga, Sagas, Setup, Status, Step};
 use quorate_operator::{Error, NodeOptions, Run, SagaCommand};
 
 use super::Options;
@@ -52,5 +52,11 @@ pub(super) fn main(shop: Shop) -> Result<(), Error> {
 fn serve(sagas: &Sagas, order: &Saga<()>, mut client: &TcpStream) -> io::Result<()> {
     let mut key = String::new();
     BufReader::new(client).read_line(&mut key)?;
-    write!(client, "{:?}", sagas.run(order, key.trim(), &()).wait())
+    // `wait` would not reply until a held order is released.
+    match sagas.start(order, key.trim(), &()).wait() {
+        Ok(report) if report.status() != Status::Held => {
+            write!(client, "{:?}", sagas.wait(key.trim()).wait())
+        }
+        other => write!(client, "{other:?}"),
+    }
 }
