@@ -60,6 +60,24 @@ fn a_plan_holds_on_both_engines() {
     check_payment(&order()).max_crashes(0).with_stateright().assert_holds();
 }
 
+/// A view has no count of calls, so the invariant reads its `Debug` text.
+#[test]
+fn a_crash_repeats_a_call_unless_it_has_one_attempt() {
+    let pay = Saga::new("pay").blocking_pivot("charge", charge);
+    let once =
+        |saga: &Saga<u32>| check(saga).always("one call", |saga| !format!("{saga:?}").contains(" calls: 2"));
+    assert_explained(|| once(&pay).assert_holds(), &["one call"]);
+    once(&pay).max_crashes(0).assert_holds();
+    once(&pay.policy(|policy| policy.max_attempts = 1)).assert_holds();
+}
+
+#[test]
+fn a_plan_with_a_child_holds() {
+    let trip =
+        Saga::new("trip").child("stay", &order(), |step| Ok(step.input)).blocking_pivot("charge", charge);
+    check(&trip).always(PAID, |saga| !saga.may_have_effect("charge") || saga.is_done("stay")).assert_holds();
+}
+
 #[test]
 fn a_plan_with_a_polling_step_holds() {
     check_payment(&order().deadline(HOUR)).polling("charge").max_crashes(0).assert_holds();

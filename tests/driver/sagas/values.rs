@@ -136,17 +136,18 @@ fn a_graceful_stop_records_the_running_step() {
 fn a_runtime_that_ends_during_a_stop_costs_no_attempt() {
     let log = Log::default();
     let logged = log.clone();
-    let first_hangs = move |step: Step<()>| {
+    let last_attempt_hangs = move |step: Step<()>| {
         logged.add("begun");
         async move {
-            if step.call_number() == 1 {
-                std::future::pending::<()>().await;
+            match step.call_number() {
+                1 => Err("a reset".into()),
+                2 => std::future::pending().await,
+                _ => Ok(()),
             }
-            Ok(())
         }
     };
-    let saga = Saga::new("s").step("a", first_hangs, |_, _| async { Ok(()) });
-    let saga = saga.policy(|policy| policy.max_attempts = 1);
+    let saga = Saga::new("s").step("a", last_attempt_hangs, |_, _| async { Ok(()) });
+    let saga = saga.policy(|policy| policy.max_attempts = 2);
     let directory = tempdir().unwrap();
     let runtime = || tokio::runtime::Builder::new_current_thread().build().unwrap();
     // As a `main` that returns: the stop begins, and then the runtime drops its tasks.
@@ -155,7 +156,7 @@ fn a_runtime_that_ends_during_a_stop_costs_no_attempt() {
         setup.options.limits.stop_timeout = std::time::Duration::from_secs(1);
         let sagas = setup.open(&directory).unwrap();
         sagas.start(&saga, "a", &()).await.unwrap();
-        while log.lines().is_empty() {
+        while log.lines().len() < 2 {
             tokio::task::yield_now().await;
         }
         sagas.shutdown();

@@ -56,7 +56,7 @@ fn run(run: &mut Run) {
         config.max_sagas = random.pick(&[1, 8, 99]);
         config.max_calls = random.pick(&[2, 99]);
         config.max_restarts = u16::MAX;
-        config.log_entries_per_saga = random.pick(&[0, 16]);
+        config.log_entries_per_saga = random.pick(&[0, 1]);
         let mut world = World {
             run,
             random,

@@ -22,8 +22,10 @@ const NAMES: [&str; 3] = ["order", "refund", "audit"];
 fn run(run: &mut Run) {
     let mut random = run.dice();
     let plan = |name| {
-        Plan::new(name, Version(1), None, vec![PlanStep::new("pay", Kind::Pivot, Work::Call, vec![])])
-            .unwrap()
+        let mut step = PlanStep::new("pay", Kind::Pivot, Work::Call, vec![]);
+        // Each restart uses up an attempt, and `max_restarts` must be the limit that applies.
+        step.policy.max_attempts = 1000;
+        Plan::new(name, Version(1), None, vec![step]).unwrap()
     };
     let mut config = config_of(NAMES.map(plan).into());
     take_turns(config.clone(), &mut random);

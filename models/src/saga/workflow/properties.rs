@@ -294,10 +294,11 @@ impl History {
         (self.needs_tick, self.has_crashed) = (true, true);
         self.polls.on_crash();
         self.is_draining = false;
-        self.drain_deadline = None;
+        // A drain whose time is over has withdrawn the open calls, even if the crash has lost its notice.
+        let is_withdrawn = self.drain_deadline.take().is_some_and(|at| at.0 <= self.clock);
         self.was_drained = std::mem::take(&mut self.is_drained);
         let open = std::mem::take(&mut self.open);
-        for call in &open {
+        for call in open.iter().filter(|_| !is_withdrawn) {
             self.step(call.saga, call.step).into_iter().for_each(|past| past.crashes += 1);
         }
         self.sagas.values_mut().flat_map(|saga| &mut saga.steps).for_each(|step| step.has_returned = false);
