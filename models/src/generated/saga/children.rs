@@ -133,7 +133,8 @@ impl World<'_> {
             self.config.nonce += 1;
             self.fixture.restart(&self.config, self.random.index(self.fixture.records().len() + 1));
             self.calls.clear();
-            self.note_ends(&[]);
+            // If the crash has lost an end, the true one replaces it later.
+            self.note_ends(&notices);
             notices = self.fixture.send(self.now, Command::Tick);
         }
         self.fixture.engine.check().unwrap();

@@ -17,7 +17,7 @@ use super::callers::stamped;
 use super::fixture::SECOND;
 use super::gateway::is_forwarding;
 use super::graphs::NODES;
-use super::group::{Group, MOMENT, PLANS, SINGLE, TIMEOUT, done, engine_config, failed, key_of};
+use super::group::{DRAIN_TIME, Group, MOMENT, PLANS, SINGLE, TIMEOUT, done, engine_config, failed, key_of};
 use super::succession::PATIENCE;
 use crate::generated::dice::Dice;
 use crate::generated::generator::{Generator, Run};
@@ -416,6 +416,7 @@ fn a_priority_waits(random: &mut Dice, follower: NodeId) {
         group.tick(PATIENCE);
         group.answer_all(&failed());
     }
+    group.tick(DRAIN_TIME);
     group.deliver();
     for (time, is_back) in [(Duration::ZERO, false), (600 * SECOND - MOMENT, false), (MOMENT, true)] {
         group.tick(time);

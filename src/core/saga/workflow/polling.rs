@@ -68,7 +68,8 @@ impl Engine {
         // If the saga started to compensate while this call was running, don't make the undo wait for the
         // pause.
         let has_turned = state.running != Some(saga.progress.direction());
-        let ends_at = if is_woken || has_turned { WOKEN } else { self.clock.now.after(pause) };
+        let pause = if has_turned { Duration::ZERO } else { pause };
+        let ends_at = if is_woken { WOKEN } else { self.clock.now.after(pause) };
         // A crash may tear this record and keep only the first few events. They are ordered so that any
         // prefix costs the step at most one restart, like any other crash during the call, and nothing more.
         let events = [
