@@ -116,7 +116,6 @@ impl<I: Value> Step<I> {
     ///
     /// Switch a compensation from [`step_key`](Self::step_key) to this key only with a new [version](super::Saga::version): a
     /// compensation that is repeated under another key takes effect twice.
-    #[doc(alias = "idempotency_key")]
     #[must_use]
     pub fn call_key(&self) -> String {
         self.invocation.call.call_key()
