@@ -33,6 +33,8 @@ pub enum Refusal {
     UnknownKey,
     /// The value to remove from an [`OrMap`](super::OrMap) or an [`LwwMap`](super::LwwMap) has a count. A concurrent increment would
     /// bring the count back, because it carries its author's total. A [`RecordMap`](super::RecordMap) removes counters for good.
+    ///
+    /// A count in a field that this program's `Document` lacks does not prevent a removal.
     RemovesCounter,
     /// The state lacks the previous change of this [`Replica`](super::Replica), which has therefore changed another state. Create a
     /// replica for each state, and a new one when you replace a state.
@@ -63,7 +65,7 @@ impl fmt::Display for Refusal {
             }
             Self::UnknownKey => "the map has no record with this key: drop the update, or insert the record",
             Self::RemovesCounter => {
-                "a concurrent increment would bring the removed count back: keep the counters in a RecordMap, or subtract the count"
+                "a concurrent increment would bring the removed count back: keep the counters in a RecordMap"
             }
             Self::OtherState => "the replica has changed another state: create a new Replica for each state",
         })

@@ -7,8 +7,8 @@ use std::fmt::Debug;
 use quorate::clock::Epoch;
 use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Message, Notice, STATE};
 use quorate::crdt::{
-    AddWinsSet, Crdt, Document, DotStore, Fields, GCounter, List, ListOp, LwwRegister, MaxRegister,
-    MinRegister, PnCounter, RecordMap, RecordMapOp, Replica, SetOp,
+    AddWinsSet, Crdt, Document, DotStore, Fields, GCounter, List, ListOp, LwwRegister, MapOp, MaxRegister,
+    MinRegister, OrMap, PnCounter, RecordMap, RecordMapOp, Refusal, Replica, SetOp,
 };
 use quorate::durable::{Image, Record, Recover, RecoverError};
 use quorate::id::NodeId;
@@ -180,6 +180,21 @@ fn the_name_of_a_deleted_field_cannot_get_another_type() {
 }
 
 #[test]
+fn a_field_that_was_written_with_two_types_is_refused() {
+    let mut signed = Crdt::<Document<SignedPost>>::default();
+    let _ = signed.apply(&mut Replica::new(NodeId(2), Epoch(2)), SignedPostOp::Likes(1)).unwrap();
+    let saved = [written::<Document<Post>>(&[PostOp::Likes(101)]).save(), signed.save()];
+    let [mut bare, other] = saved.map(|it| Crdt::<Document<BarePost>>::from_saved(&it.unwrap()).unwrap());
+    bare.merge(&other).unwrap();
+
+    let saved = bare.save().unwrap();
+    let refusal = Some(DecodeError::ChangedType { field: "likes" });
+    assert_eq!(Crdt::<Document<SignedPost>>::from_saved(&saved).err(), refusal);
+    assert_eq!(Crdt::<Document<Post>>::from_saved(&saved).err(), refusal);
+    assert!(Crdt::<Document<BarePost>>::from_saved(&saved).is_ok());
+}
+
+#[test]
 fn a_store_without_a_check_gets_one_at_its_first_start() {
     let mut network = Network::<GCounter>::new(2, usize::MAX);
     network.change(0, 1);
@@ -222,4 +237,18 @@ fn the_check_does_not_grow_with_the_state() {
             [22, 59]
         );
     }
+}
+
+/// The program cannot reach the count any more, so a refusal would keep the record for ever.
+#[test]
+fn a_deleted_counter_field_does_not_block_a_removal() {
+    let post = [PostOp::Likes(101), PostOp::Title("a".into())].map(|op| MapOp::Update(1, op));
+    let mut posts = written::<OrMap<u8, Document<Post>>>(&post);
+    let mut bare = Crdt::<OrMap<u8, Document<BarePost>>>::from_saved(&posts.save().unwrap()).unwrap();
+    let mut me = Replica::new(NodeId(2), Epoch(2));
+    assert_eq!(posts.apply(&mut me, MapOp::Remove(1)), Err(Refusal::RemovesCounter));
+
+    let removal = bare.apply(&mut me, MapOp::Remove(1)).unwrap();
+    posts.join(&wire::decode(&encoded(&removal)).unwrap());
+    assert!(bare.get(&1).is_none() && posts.get(&1).is_none());
 }
