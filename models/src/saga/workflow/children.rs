@@ -170,7 +170,7 @@ impl Spec for ChildrenSpec {
             match output {
                 Output::Notify(Notice::Call(call)) => travel.on_call(call)?,
                 Output::Notify(Notice::Settled(saga)) if saga.parent_key().is_none() => {
-                    travel.on_end(saga)?
+                    travel.on_end(saga)?;
                 }
                 _ => {}
             }
