@@ -24,8 +24,16 @@ pub trait Operated: Clone + Send + Sync + 'static {
     /// The answers to them. One has at most 1 MiB of JSON.
     type Answer: Serialize + DeserializeOwned;
 
+    /// What the log calls this kind of node. Each line begins with this name and the node's id.
+    const LOG_NAME: &'static str = "node";
+
     /// As [`Service::health`]. It decides the probes, so it must not wait for the node.
     fn health(&self) -> Health;
+
+    /// Lines that `status` prints after the health: conditions of this kind of node that need an operator. By default there are none.
+    fn warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
 
     /// The text of `/metrics`.
     fn prometheus(&self) -> String {

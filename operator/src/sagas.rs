@@ -12,9 +12,9 @@ use quorate::driver::{StartError, StoreError};
 use crate::error::cannot;
 use crate::node::{explain_start, log_opening};
 use crate::output::log;
+use crate::signals::stop_sagas_on_signals;
 use crate::{
     Error, Init, Members, Mounted, NodeArgs, NodeOptions, Run, Status, ask_node, exit_on_early_signals,
-    on_stop_signal,
 };
 use node::{SagaRequest, SagaView};
 
@@ -24,6 +24,8 @@ pub use recover::RecoverSagas;
 const DEFAULT_LIMIT: usize = 100;
 
 /// All operator commands for sagas, for `#[command(flatten)]`. To run a node, add [`Run`], and call [`Run::start_sagas`].
+///
+/// Their names collide with those of [`Command`](crate::Command). Beside that, use [`ColocatedCommand`](crate::ColocatedCommand).
 #[derive(Clone, Debug, PartialEq, Eq, clap::Subcommand)]
 #[command(about = None, long_about = None)]
 #[non_exhaustive]
@@ -47,7 +49,7 @@ impl<N: NodeOptions> SagaCommand<N> {
     /// Those of the command. Return them from `main`, which prints them and exits with a failure.
     pub fn run(&self, setup: Setup) -> Result<(), Error> {
         match self {
-            Self::Init(init) => init.create(|node, directory| setup.replicated_as(node).create(directory)),
+            Self::Init(init) => init.run_for_sagas(setup),
             Self::Status(status) => status.run(),
             Self::Members(members) => members.run(),
             Self::Sagas(sagas) => sagas.run_with(&setup),
@@ -57,6 +59,12 @@ impl<N: NodeOptions> SagaCommand<N> {
             #[cfg(feature = "tls")]
             Self::Certificates(certificates) => certificates.run(),
         }
+    }
+}
+
+impl<N: NodeOptions> Init<N> {
+    pub(crate) fn run_for_sagas(&self, setup: Setup) -> Result<(), Error> {
+        self.create(|node, directory| setup.replicated_as(node).create(directory))
     }
 }
 
@@ -85,13 +93,13 @@ impl<N: NodeOptions> Run<N> {
             setup.request_timeout = node.config.request_timeout;
         }
         let me = node.options.identity.node;
-        log_opening(me, directory);
+        log_opening::<Sagas>(me, directory);
         let sagas = setup
             .replicated_as(node)
             .start(directory)
             .map_err(|error| explain_start(error, me, directory))?;
         let mounted = Mounted::new(&sagas, directory, &self.monitoring)?;
-        on_stop_signal(move || sagas.shutdown())?;
+        stop_sagas_on_signals(sagas)?;
         Ok(mounted)
     }
 }
@@ -166,24 +174,17 @@ enum Action {
         #[arg(long)]
         held: bool,
     },
-    /// Gives up a stuck step for good. Effects may remain, which `show` names once the saga has ended.
+    /// Gives up a stuck or polling step for good. Effects may remain, which `show` names once the saga has ended.
     GiveUp {
         /// The key of the saga.
         key: String,
-        /// The stuck step. For a paused or held saga any step will do, and nothing is compensated.
+        /// The stuck or polling step. For a paused or held saga any step will do, and nothing is compensated.
         step: String,
     },
-    /// Lets a saga continue that is held after `recover`. First record what the other systems have done for it.
+    /// Lets a saga and its children continue after `recover`. First record what the other systems have done for them.
     Release {
         /// The key of the saga.
-        #[arg(required_unless_present = "all", conflicts_with_all = ["all", "reconciled_up_to"])]
-        key: Option<String>,
-        /// Releases all held sagas up to a number. New sagas are still held.
-        #[arg(long, requires = "reconciled_up_to")]
-        all: bool,
-        /// Confirms that you have reconciled every held saga up to this number, as `list` prints it.
-        #[arg(long, value_name = "NUMBER")]
-        reconciled_up_to: Option<u64>,
+        key: String,
     },
     /// Stops holding new sagas after `recover`. First start every saga that the old cluster may have run.
     LiftHold,
@@ -198,7 +199,7 @@ impl SagaAdmin {
         self.run_with(&Setup::new())
     }
 
-    fn run_with(&self, setup: &Setup) -> Result<(), Error> {
+    pub(crate) fn run_with(&self, setup: &Setup) -> Result<(), Error> {
         let request = match self.action.clone() {
             Action::List { stuck, all, after, limit } => {
                 let unless_stuck = if all { Filter::All } else { Filter::Open };
@@ -222,10 +223,7 @@ impl SagaAdmin {
             Action::Retry { key, step } => SagaRequest::Retry { key, step },
             Action::Cancel { key, held: false } => SagaRequest::Cancel { key },
             Action::Cancel { key, held: true } => SagaRequest::CancelHeld { key },
-            Action::Release { key: Some(key), .. } => SagaRequest::Release { key },
-            Action::Release { reconciled_up_to, .. } => {
-                return self.release_up_to(reconciled_up_to.unwrap_or(0));
-            }
+            Action::Release { key } => SagaRequest::Release { key },
             Action::LiftHold => {
                 self.ask(&SagaRequest::LiftHold)?;
                 log("new sagas run again. Those that are held stay held: see `sagas list --stuck`");
@@ -244,14 +242,6 @@ impl SagaAdmin {
         };
         let next_page = |after| first.take().unwrap_or_else(|| ask(after));
         print_pages(next_page, after, limit.unwrap_or(DEFAULT_LIMIT), self.form(headline))
-    }
-
-    fn release_up_to(&self, last: u64) -> Result<(), Error> {
-        while !self.ask(&SagaRequest::ReleaseUpTo { last })?.is_empty() {}
-        log(format_args!(
-            "released the held sagas up to number {last}, except any whose definition is missing: see `sagas list --stuck`"
-        ));
-        Ok(())
     }
 
     fn ask(&self, request: &SagaRequest) -> Result<Vec<SagaView>, Error> {

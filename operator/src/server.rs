@@ -13,16 +13,20 @@ use quorate::replicated::{self, Cause};
 
 use crate::acceptor::Acceptor;
 use crate::error::cannot;
-use crate::output::log_event;
+use crate::output::log_node;
 use crate::protocol::{Request, Response, SILENCE_TIMEOUT, receive, send};
 use crate::report::Report;
 use crate::socket::{self, Stream};
 use crate::upload::send_backup;
 use crate::{Error, Monitoring, Operated, http};
 
+/// How `status` and the log name the hold after a disaster recovery.
+pub(crate) const HOLD: &str =
+    "holds every new saga after a recovery: reconcile and release the held ones, and run `sagas lift-hold`";
+
 /// Answers operators and monitors for a running service, on threads of its own. It uses at most 20 descriptors.
 #[must_use = "dropping it closes its sockets"]
-pub struct Server<S: Served>(Mounted<Service<S>>);
+pub struct Server<S: Served>(pub(crate) Mounted<Service<S>>);
 
 impl<S: Served> Server<S> {
     /// Opens the [socket for commands](crate#access) in the node's `directory`, and the HTTP endpoint if one is asked for.
@@ -92,20 +96,26 @@ impl<N: Operated> Mounted<N> {
     /// # Errors
     /// The node has stopped because of a failure.
     pub fn join(self) -> Result<(), Error> {
-        let me = self.node.health().node.0;
+        let me = self.node.health().node;
+        self.log_events();
+        let outcome = self.node.join().inspect(|()| log_node::<N>(me, "stopped"));
+        LogQueue::flush_all();
+        outcome.map_err(Error::Node)
+    }
+
+    /// Prints the node's events until it has stopped.
+    pub(crate) fn log_events(&self) {
+        let me = self.node.health().node;
         let mut last = String::new();
         while let Some(event) = self.node.next_event() {
             // Skip consecutive duplicates. A peer that we reject keeps retrying, and would flood the log with
             // the same line.
             let line = describe(&event);
             if line != last {
-                log_event(format_args!("node {me}: {line}"));
+                log_node::<N>(me, &line);
                 last = line;
             }
         }
-        let outcome = self.node.join().inspect(|()| log_event(format_args!("node {me}: stopped")));
-        LogQueue::flush_all();
-        outcome.map_err(Error::Node)
     }
 }
 
@@ -148,6 +158,8 @@ fn describe(event: &Event) -> String {
         Event::ArchiveFull { bytes, max_bytes, .. } => format!(
             "rejects new sagas: the archive has {bytes} of {max_bytes} bytes. Raise max_archive_bytes, or shorten the retention"
         ),
+        Event::YieldDeferred { description, .. } => description.clone(),
+        Event::SagasHeld => HOLD.to_owned(),
         other => format!("{other:?}"),
     }
 }
@@ -158,8 +170,11 @@ fn serve(node: &impl Operated, stream: &Stream) -> io::Result<()> {
     let response = match receive(&mut BufReader::new(stream)) {
         Ok(Request::Status) => {
             let health = node.health();
-            let report = Report::new(&health, &node.members(), node.joining_store());
-            Response::Status { text: health.to_string(), report: report.into() }
+            let mut report = Report::new(&health, &node.members(), node.joining_store());
+            report.warnings = node.warnings();
+            let text =
+                report.warnings.iter().fold(health.to_string(), |text, line| format!("{text}\n{line}"));
+            Response::Status { text, report: report.into() }
         }
         Ok(Request::Change(changes)) => match node.change_members(changes) {
             Ok(()) => Response::Done,

@@ -82,6 +82,8 @@ impl<D: Payload + Data> Replicated for Orchestrator<D> {
 /// [`Command::Tick`] after [`LevelActivated`](crate::on_raft::Notice::LevelActivated): sagas that a value has paused then continue.
 ///
 /// Level 2 moves ended sagas to an archive: see [`sagas_per_block`](workflow::Config::sagas_per_block).
+///
+/// Level 3 lets sagas start [children](workflow::Work::Child).
 impl Replicated for Engine {
     const LEVEL: u8 = SAGA_LEVEL;
     const PARTS_LEVEL: Option<u8> = Some(ARCHIVE_LEVEL);
@@ -116,7 +118,9 @@ impl Replicated for Engine {
 
     fn size_bytes(record: &RecordOf<Self>) -> usize {
         let entries = record.appended().map(|(_, entry)| match entry {
-            workflow::Entry::Saga(saga) | workflow::Entry::Held(saga) => saga.entry_bytes(),
+            workflow::Entry::Saga(saga) | workflow::Entry::Held(saga) | workflow::Entry::Child(saga) => {
+                saga.entry_bytes()
+            }
             workflow::Entry::Block(block) => block.entry_bytes(),
             workflow::Entry::Event(_, Event::Done(_, value) | Event::Signalled(_, value)) => value.len(),
             workflow::Entry::Event(_, Event::Refused(..) | Event::Failed(..)) => MAX_NAME_BYTES,

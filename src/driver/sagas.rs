@@ -11,7 +11,8 @@
 //! | later, to | use |
 //! |---|---|
 //! | set the timeout and the retries of a step | [`Policy`] |
-//! | poll, or await another saga | [`Failure::not_yet`], [`Sagas::wake`], [`Step::sagas`] |
+//! | start a child saga | [`Saga::child`] |
+//! | poll another system | [`Failure::not_yet`], [`Sagas::wake`] |
 //! | find and resolve stuck sagas | [`Sagas::list`], [`Filter`], [`StepReport`], [`Resolution`] |
 //! | recover a cluster from its last disk (experimental) | `Setup::recover`, [`Status::Held`] |
 //! | monitor a node | [`SagaStatistics`], [`StepStatistics`] |
@@ -40,7 +41,7 @@
 //!
 //! # Duties of your functions
 //! - **Deduplicate by [`Step::call_key`].** A function is called again after a failure, a timeout or a crash.
-//! - **A compensation that receives no result must make the other system reject [`Step::idempotency_key`]
+//! - **A compensation that receives no result must make the other system reject [`Step::step_key`]
 //!   from then on.** The step's request may still be in flight, or running on a deposed leader, and could
 //!   take effect after the compensation. Within one process, no two calls for a key overlap.
 //!
@@ -250,7 +251,8 @@ impl Sagas {
         reply
     }
 
-    /// Waits until the saga has ended. Fails with [`Error::NeedsOperator`] if it is stuck, paused or held, or becomes stuck.
+    /// Waits until the saga has ended. Fails with [`Error::NeedsOperator`] if it is or becomes stuck or paused. For a
+    /// [held](Status::Held) saga it keeps waiting, because that saga will run after its release.
     pub fn wait(&self, key: &str) -> Reply<Report> {
         self.ask(true, |id| Command::Get { id, key: key.into() })
     }
@@ -329,6 +331,9 @@ impl Sagas {
     }
 
     /// Gives up a stuck step or compensation for good: see [`Remedy::GiveUp`]. [`Report::effects`] names what remains at the end.
+    ///
+    /// A step that [polls](Failure::not_yet) can be given up too. Nothing is compensated then, so before the pivot use
+    /// [`cancel`](Self::cancel) instead.
     ///
     /// To end a [paused](Status::Paused) or [held](Status::Held) saga without any compensation, name any of its steps.
     pub fn give_up(&self, key: &str, step: &str) -> Reply<Report> {

@@ -7,16 +7,18 @@
 //! # Promises
 //! - **A result is durable with its outcome**, in one record, and never changes.
 //! - **A skipped step has no result.** A signal that has arrived early is discarded in the record that skips its step.
-//! - **A key names one saga** until [`Config::retention`] after its end. [Idempotency keys](Call::idempotency_key) never repeat.
+//! - **A key names one saga** until [`Config::retention`] after its end. [Call keys](Call::call_key) never repeat.
 //! - **One call at a time for each step.** A compensation waits for the answer to the step, and receives its result.
 //! - **Steps take turns**, each within its own limits: see [`Config::max_calls`]. Waiting for a turn costs no attempt.
 //! - **A saga can be compensated until its pivot is called.** A saga that continues the work of another system may have called its
 //!   pivot there: give it no deadline, and do not cancel it.
 //! - **An unknown outcome is never "not done".** A step that has failed or was interrupted is compensated, or stuck.
 //! - **Restarts during a step have a limit**, [`Config::max_restarts`]. Each call is recorded before it leaves, so only steps that
-//!   were running are counted.
+//!   were running are counted. Each such restart also uses up an attempt.
 //! - **A step may poll without a limit**: see [`Returned::NotYet`] and [`Command::wake`].
 //! - **A signal or its deadline wins, never both.** Sleeps and deadlines are recorded as wall-clock times, and survive restarts.
+//! - **A step starts at most one [child](Work::Child), and its result stays valid.** Once the child has done all its steps, only the
+//!   compensation of its parent undoes it.
 //! - **The end of a saga that was given up names its remaining effects.**
 //! - **A saga runs only under the plan with which it began.** Without that plan, it is paused.
 //! - **A value that cannot be read pauses its saga**, and costs no attempt and no restart: see [`Returned::Unreadable`].
@@ -63,7 +65,9 @@
 // | `decide.rs` | which event follows from a state |
 // | `execution.rs` | calls, their answers, and the times at which sagas need attention (alarms) |
 // | `polling.rs` | steps that answer "not yet", and waking them early |
-// | `lanes.rs` | a queue for each step, and which waiting step is called next |
+// | `children.rs` | starts children, and decides what follows for a parent from its child, and the reverse |
+// | `family.rs` | the keys of children, and the index of parents and children |
+// | `lanes.rs`, `queue.rs` | a queue for each step, and which waiting step is called next |
 // | `failures.rs` | the errors of steps, and the sagas that retry them |
 // | `succession.rs` | on Raft: calls during a leadership transfer, and after an election |
 // | `clock.rs` | copes with a wall clock that is set back |
@@ -77,16 +81,19 @@ mod api;
 pub(crate) mod archive;
 mod block;
 pub(crate) mod calls;
+mod children;
 mod clock;
 mod config;
 mod decide;
 mod execution;
 pub(crate) mod failures;
+mod family;
 mod hold;
 mod items;
 pub(crate) mod lanes;
 mod plan;
 mod polling;
+mod queue;
 mod recovery;
 mod request;
 mod room;
@@ -118,6 +125,7 @@ pub use state::{Event, Outline, Status, StepState, Workflow};
 use archive::{Archive, ArchivePressure};
 use clock::Clock;
 use config::{RunPlan, RunPlans};
+use family::Families;
 use hold::StartHold;
 use lanes::Lanes;
 
@@ -168,13 +176,16 @@ pub struct Engine {
     /// changes.
     armed: Option<(WallTime, SagaId)>,
     /// The sagas in `sagas` that have ended, ordered by the time of their end. They move to the archive in
-    /// this order.
+    /// this order. A child is added only once its parent has ended too.
     ended: BTreeSet<(WallTime, SagaId)>,
     /// The sagas that are stuck, paused or held.
     troubled: BTreeSet<SagaId>,
+    families: Families,
     archive: Archive,
     archive_pressure: ArchivePressure,
     start_hold: StartHold,
+    /// When the hold on starts was last lifted.
+    lifted_at: Option<WallTime>,
     lanes: Lanes,
     clock: Clock,
     /// The time that we last persisted in [`Cell::Time`], to detect after a restart that the clock was set
@@ -260,9 +271,11 @@ impl Engine {
             armed: None,
             ended: BTreeSet::new(),
             troubled: BTreeSet::new(),
+            families: Families::default(),
             archive: Archive::default(),
             archive_pressure: ArchivePressure::Normal,
             start_hold: StartHold::NeverRecovered,
+            lifted_at: None,
             clock: Clock::default(),
             recorded_time: WallTime(0),
             level: SAGA_LEVEL,
@@ -281,7 +294,7 @@ impl Engine {
     /// `running_calls` are accurate only from the first request on.
     #[must_use]
     pub fn open_sagas(&self) -> usize {
-        self.sagas.len().saturating_sub(self.ended.len())
+        self.sagas.len().saturating_sub(self.ended.len()).saturating_sub(self.families.pinned.len())
     }
 
     /// The number of sagas that are stuck, paused or held.
@@ -343,11 +356,7 @@ impl Engine {
     /// The earliest time at which anything is due, and for which saga. Times that concern the whole engine (a
     /// rate limit, the archive, a drain) are returned with `SagaId(0)`, which no saga has.
     fn next_alarm(&self) -> Option<(WallTime, SagaId)> {
-        let own = [
-            self.lanes.next_opening(self.clock.now),
-            self.archive.next_expiry(self.config.retention, self.clock),
-            self.drain_deadline(),
-        ];
+        let own = [self.lanes.next_opening(self.clock.now), self.next_block_expiry(), self.drain_deadline()];
         own.into_iter().flatten().map(|at| (at, SagaId(0))).chain(self.alarms.first().copied()).min()
     }
 }

@@ -109,9 +109,6 @@ pub struct Gateway {
     /// For each step, when we last gave up the leadership because the step kept failing, and how long to wait
     /// before doing so again. A success of the step on this node removes the entry.
     yields: BTreeMap<handover::Callee, handover::LastYield>,
-    /// Set when we abandon a transfer for a failing step because an at-most-once call has not finished in
-    /// time. Until this time, such a transfer does not wait for running calls again (see `yield_wait`).
-    waits_again_at: Time,
     survival: survival::Survival,
     /// Whether `tick_engine` could not send its tick, because the replica was busy or we had no clock
     /// reading. `on_tick` then tries again.
@@ -138,6 +135,12 @@ impl Gateway {
         self.replica.node()
     }
 
+    /// Whether new sagas are held, as far as this replica has applied the log.
+    #[must_use]
+    pub fn holds_starts(&self) -> bool {
+        workflow::Engine::holds_starts_in(self.replica().committed())
+    }
+
     fn me(&self) -> NodeId {
         self.replica().raft().id()
     }
@@ -146,10 +149,10 @@ impl Gateway {
         saga.status(self.engine.plan_of(saga).is_some())
     }
 
-    /// Whether `saga` is still making progress by itself, so that a caller who awaits its end must keep
-    /// waiting. False once it has ended or needs an operator.
+    /// Whether a caller who awaits the end of `saga` must keep waiting. False once it has ended, or is stuck
+    /// or paused. A held saga will still run, so an error would make its caller order a second time.
     fn is_moving(&self, saga: &Workflow) -> bool {
-        matches!(self.status(saga), Status::Running | Status::Compensating)
+        matches!(self.status(saga), Status::Running | Status::Compensating | Status::Held)
     }
 
     fn on_request(&mut self, request: Request, cx: &mut impl Context<Self>) {
@@ -160,7 +163,7 @@ impl Gateway {
             }
             Request::Replica(request) => {
                 if let on_raft::Request::Inner(request) = &request {
-                    self.follow_answer(&request.command, cx);
+                    self.follow_answer(&request.command, cx.now());
                 }
                 self.step_replica(Input::Request(request), cx);
             }
@@ -411,7 +414,6 @@ impl Recover for Gateway {
             may_yield: config.may_yield,
             results: BTreeMap::new(),
             yields: BTreeMap::new(),
-            waits_again_at: Time::ZERO,
             survival: survival::Survival::default(),
             owes_tick: false,
         })

@@ -54,8 +54,10 @@ impl Setup {
     /// each saga. A compensation counts as a step of its own. [`yields_leadership`](Self::yields_leadership) turns the rule off.
     /// The answer [`not_yet`](super::Failure::not_yet) counts as a success, and the later failures of that step do not count at this leader.
     ///
-    /// The leader first holds the new calls of the failing steps, and waits up to 90 s for their running calls. A failing
-    /// compensation skips this wait. Then it does the same for all steps that run at most once. If such a call is still running, the leader stays.
+    /// A yield holds back no call. The leader hands over at the first moment at which no step runs that is
+    /// [at most once](super::Saga::at_most_once) or has one attempt, and reports [`YieldDeferred`](service::Event::YieldDeferred)
+    /// if it has to wait for that. For as long as a graceful stop would wait, it prefers a moment without any call. After that
+    /// the next leader repeats the running calls, which costs them no attempt.
     ///
     /// The service may be down for all nodes, so each node waits 10 minutes before it yields again. That pause doubles, up to 160 minutes,
     /// while the step keeps failing.
@@ -100,16 +102,18 @@ impl Setup {
 
     /// As [`replicated`](Self::replicated), for a program that describes its node as that of a service, as `quorate-operator` does.
     ///
-    /// The ids, the addresses, TLS and the configuration of Raft come from `node`. An election timeout that is still a service's
-    /// default becomes that of sagas. The runtime and the driver's limits remain those of this setup. The lower `max_level` applies.
+    /// The ids, the addresses, TLS and the configuration of Raft come from `node`. The election timeout is at least that of sagas, 1 to 2 s;
+    /// for a shorter one, change [`raft`](Self::raft) afterwards. The runtime and the driver's limits remain those of this setup. The
+    /// lower `max_level` applies.
     #[must_use]
     pub fn replicated_as(self, node: service::Setup) -> Self {
         let Identity { cluster, node: me } = node.options.identity;
         let mut setup = self.replicated(cluster, me, node.nodes().clone());
         let mut raft = node.config.raft;
-        if raft.election_timeout == raft::Config::new(cluster, [me]).election_timeout {
-            raft.election_timeout = Self::ELECTION_TIMEOUT;
-        }
+        let (given, least) = (raft.election_timeout, Self::ELECTION_TIMEOUT);
+        raft.election_timeout = Delay::between(given.min.max(least.min), given.max.max(least.max));
+        // Raft rejects a `disk_timeout` below the longest election timeout, which we may just have raised.
+        raft.disk_timeout = raft.disk_timeout.max(least.max);
         setup.raft = Some(raft);
         setup.max_level = setup.max_level.min(node.config.max_level.try_into().unwrap_or(u8::MAX));
         setup.own.listed = node.own.listed.and(setup.own.listed);
@@ -118,6 +122,10 @@ impl Setup {
         setup.options.runtime = own.runtime;
         setup.options.limits = own.limits;
         setup.options.insecure |= own.insecure;
+        // A service in this process may have the same node id, so say which of the two has a problem.
+        let prefix = format!("saga node {}: ", me.0);
+        setup.options.on_link_error.prefix_default(&prefix);
+        setup.options.on_undeliverable.prefix_default(&prefix);
         // If TLS was configured on this setup but not on `node`, keep it. Replacing the options must not
         // silently turn it off.
         #[cfg(feature = "driver-tls")]
@@ -240,11 +248,19 @@ impl Application<Watched<Gateway>> for ReplicaRouter {
                 let now = stamped(&router.workers.runtime, Command::Tick).now;
                 drop(node.inbox.request(gateway::Request::Clock(now)));
             }
+            gateway::Notice::YieldDeferred { failing, key } => {
+                let description = format!(
+                    "the step {failing:?} keeps failing, but this node stays the leader while calls run that cannot be \
+                     repeated, such as one of {key:?}. To move the leadership now, use `members lead`"
+                );
+                router.monitor.report(service::Event::YieldDeferred { description });
+            }
             gateway::Notice::Stopped => router.requests.end_drain(),
         }
     }
 
     fn observe(&mut self, watched: &Watched<Gateway>) {
+        self.router.watch_hold(watched.machine.holds_starts());
         self.router.measure(watched.machine.replica().machine());
     }
 }

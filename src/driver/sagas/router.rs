@@ -156,6 +156,8 @@ pub(super) struct Router {
     waiters: BTreeMap<SagaId, Vec<Promise<Report, Error>>>,
     /// The pressure at the last call of `measure`. We warn when it has risen since.
     archive_pressure: ArchivePressure,
+    /// Whether the log of this replica says that new sagas are held. Followers know that too.
+    holds_starts: bool,
     #[cfg(feature = "raft")]
     pub(super) monitor: ClusterMonitor,
 }
@@ -171,6 +173,7 @@ impl Router {
             workers,
             waiters: BTreeMap::new(),
             archive_pressure: ArchivePressure::Normal,
+            holds_starts: false,
             #[cfg(feature = "raft")]
             monitor: ClusterMonitor::alone(options),
         }
@@ -250,13 +253,22 @@ impl Router {
 
     pub(super) fn measure(&mut self, engine: Option<&Engine>) {
         self.watch_archive(engine);
-        lock(&self.requests.statistics).measure(engine);
+        lock(&self.requests.statistics).measure(engine, self.holds_starts);
         let errors = lock(&self.workers.failures).measure(engine);
         for error in errors {
             #[cfg(feature = "raft")]
             self.monitor.report(Event::StepFailed { key: error.key, description: error.description });
             #[cfg(not(feature = "raft"))]
             event!(warn, "a step has failed: {}", error.description);
+        }
+    }
+
+    /// Warns when this replica first learns that new sagas are held.
+    #[cfg(feature = "raft")]
+    pub(super) fn watch_hold(&mut self, holds_starts: bool) {
+        let was_held = core::mem::replace(&mut self.holds_starts, holds_starts);
+        if holds_starts && !was_held {
+            self.monitor.report(Event::SagasHeld);
         }
     }
 
@@ -299,10 +311,10 @@ impl Router {
     fn await_end(&mut self, promise: Promise<Report, Error>, report: Report) {
         match report.status() {
             Status::Completed | Status::Compensated | Status::GivenUp => promise.complete(Ok(report)),
-            Status::Stuck | Status::Paused | Status::Held => {
+            Status::Stuck | Status::Paused => {
                 promise.complete(Err(Error::NeedsOperator(report)));
             }
-            Status::Running | Status::Compensating => {
+            Status::Running | Status::Compensating | Status::Held => {
                 let waiters = self.waiters.entry(report.id()).or_default();
                 waiters.retain(|waiter| !waiter.is_abandoned());
                 waiters.push(promise);

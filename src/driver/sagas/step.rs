@@ -49,6 +49,8 @@ impl FailedReads {
             unreadable.clone()
         } else if let FailureKind::NotYet(pause) = kind {
             Returned::NotYet(pause)
+        } else if kind == FailureKind::NotSent {
+            Returned::NotSent(reason)
         } else if kind == FailureKind::Refused {
             Returned::Refused(reason)
         } else if lock(&self.mistakes).iter().any(is_cause) {
@@ -108,11 +110,12 @@ impl<I: Value> Step<I> {
         Ok(Self { input, invocation })
     }
 
-    /// Pass this to the system that has the effect, which deduplicates by it. It is the same for all calls of this step. Its
-    /// compensation has another one, so a refund is not taken for a repetition of the charge. It has at most 42 characters.
+    /// The idempotency key: pass it to the system that has the effect. It is the same for all calls of this step. Its
+    /// compensation has another one, so a refund is not taken for a repetition of the charge. It has at most 42 characters,
+    /// and up to 3 more for each ancestor of a child.
     ///
-    /// For a step it equals the [idempotency key](Self::idempotency_key). Switch a compensation from that key to this one only
-    /// with a new [version](super::Saga::version): a compensation that is repeated under another key takes effect twice.
+    /// Switch a compensation from [`step_key`](Self::step_key) to this key only with a new [version](super::Saga::version): a
+    /// compensation that is repeated under another key takes effect twice.
     #[must_use]
     pub fn call_key(&self) -> String {
         self.invocation.call.call_key()
@@ -122,22 +125,25 @@ impl<I: Value> Step<I> {
     /// look up the step's request at the other system, or to have that request rejected if it arrives later.
     /// No other step has this key: not in another store, and not when the saga's key is used again. It has at
     /// most 40 characters.
+    ///
+    /// Never send it as the idempotency key of a compensation: the other system would drop a refund as a
+    /// duplicate of the charge.
     #[must_use]
-    pub fn idempotency_key(&self) -> String {
-        self.invocation.call.idempotency_key()
+    pub fn step_key(&self) -> String {
+        self.invocation.call.step_key()
     }
 
-    /// The key under which the saga was started.
+    /// The key under which the saga was started. For a child, see [`Report::child_key`](super::Report::child_key).
     #[must_use]
     pub fn key(&self) -> &str {
         &self.invocation.call.saga.key
     }
 
-    /// A weak handle of the node that runs this step, for example to start a child saga. Neither it nor its clones keep the node running.
+    /// A weak handle of the node that runs this step, for example to signal another saga. Neither it nor its clones keep the node running.
     ///
     /// A function that waits in [`Sagas::run`] or [`Sagas::wait`] keeps occupying one of the slots for
-    /// concurrent calls, and its timeout applies. So for a slow child, read its report and answer
-    /// [`Failure::not_yet`]. Never call [`Sagas::join`] in a step: it waits for that step.
+    /// concurrent calls, and its timeout applies. To start a saga and wait for it, use
+    /// [`Saga::child`](super::Saga::child). Never call [`Sagas::join`] in a step: it waits for that step.
     ///
     /// # Errors
     /// [`Error::Stopped`], if the node has no handle left. During a stop, each request fails with that error too.
@@ -229,6 +235,7 @@ pub struct Failure {
 enum FailureKind {
     Unknown,
     Refused,
+    NotSent,
     NotYet(Duration),
 }
 
@@ -240,6 +247,16 @@ impl Failure {
         Self { reason: reason.to_string().into(), kind: FailureKind::Refused }
     }
 
+    /// **This call has sent nothing**, for example because a circuit breaker is open. The function is called again after its
+    /// backoff, even if the step runs [at most once](super::Saga::at_most_once).
+    ///
+    /// This is no failed attempt, so the retries have no limit. A pivot that has never sent anything counts as not called: between
+    /// its calls, the deadline and `cancel` still compensate the saga. An operator can [give up](Sagas::give_up) any other step.
+    #[must_use]
+    pub fn not_sent(reason: impl fmt::Display) -> Self {
+        Self { reason: reason.to_string().into(), kind: FailureKind::NotSent }
+    }
+
     /// The function waits for something: call it again after `pause`, or after a [wake](Sagas::wake).
     /// Meanwhile it occupies no thread and does not count as a running call. This is not a failed attempt:
     /// the step regains all its attempts and restarts.
@@ -248,8 +265,8 @@ impl Failure {
     /// `backoff`, and at most its `max_backoff`: 100 ms and 30 s by default. Each round writes a few small events.
     ///
     /// The step counts as one that may have had an effect. Before the pivot, a deadline or `cancel` ends the wait, and compensates the step.
-    /// **Only the function can end the wait of a pivot, a later step or a compensation.** So put a time limit into the input, and
-    /// return an error after it: the step is stuck once its attempts are used up.
+    /// A pivot, a later step or a compensation polls until the function returns something else, or an operator
+    /// [gives it up](Sagas::give_up).
     ///
     /// All rounds have the same [call key](Step::call_key). For an effect in each round, append a number from your own data. The
     /// [call number](Step::call_number) does not suit, because a crash raises it too.

@@ -90,6 +90,16 @@ pub enum Event {
         /// The value of `max_archive_bytes`.
         max_bytes: u64,
     },
+    /// A step of sagas keeps failing at this leader, which would therefore transfer its leadership. It stays for
+    /// now, because a call is running that the next leader could not repeat.
+    #[non_exhaustive]
+    YieldDeferred {
+        /// A line for people, with the step and the saga of that call.
+        description: String,
+    },
+    /// The cluster comes from a disaster recovery, and holds every new saga until an operator lifts the hold. Each
+    /// node reports this once after its start.
+    SagasHeld,
 }
 
 impl Event {
@@ -103,6 +113,8 @@ impl Event {
             | Self::StepFailed { .. }
             | Self::ArchiveNearlyFull { .. }
             | Self::ArchiveFull { .. }
+            | Self::YieldDeferred { .. }
+            | Self::SagasHeld
             | Self::Raft(
                 LongMessagesLost { .. } | LostEntries { .. } | NotRegistered { .. } | Rejected { .. },
             ) => {

@@ -90,7 +90,7 @@ impl World {
         } else if self.has_disasters && self.random.one_in(40) {
             let backup = self.fixture.backup(&self.store.config, 0);
             self.fixture = Fixture::recovered(backup, &mut self.store.config);
-            self.store.hold_all();
+            self.store.hold_all(&self.fixture.engine);
             self.restart(0);
         } else if self.random.one_in(14) {
             self.pass_second();
@@ -117,7 +117,12 @@ impl World {
     fn heal(&mut self) {
         self.deploy(self.drafts.to_vec(), 0);
         self.send(Command::Tick);
-        self.send(reconcile(HoldAction::ReleaseUpTo(SagaId(u64::MAX))));
+        self.send(reconcile(HoldAction::Lift));
+        for id in self.store.list(Filter::NeedsOperator).collect::<Vec<_>>() {
+            self.send(reconcile(HoldAction::Release(self.store.sagas[&id].key.clone())));
+        }
+        self.store.now = self.store.now.max(self.store.keeps_keys_until);
+        self.send(Command::Tick);
         for _ in 0..200 {
             while let Some(open) = self.store.run.calls.first() {
                 self.send(open.call.answer(Returned::Done([].into())));
@@ -181,7 +186,8 @@ impl World {
         if self.store.has_expired_saga() {
             self.send(Command::Tick);
         }
-        let command = self.command().unwrap_or_else(|| self.start());
+        let command =
+            self.command().filter(|it| !self.gives_up_active_step(it)).unwrap_or_else(|| self.start());
         let polled = self.store.run.calls.iter().map(|open| &open.call).find(|call| {
             matches!(command, Command::Answer { saga, step, number, returned: Returned::NotYet(_) }
                 if (saga, step, number) == (call.saga.id, call.step, call.number))
@@ -191,6 +197,15 @@ impl World {
         if let Some(call) = polled.filter(|_| self.random.one_in(3)) {
             self.tear_pause(&call);
         }
+    }
+
+    /// Whether `command` gives up a step that runs or was woken. The reference keeps no earlier answers, so it
+    /// cannot tell whether such a step is polling.
+    fn gives_up_active_step(&self, command: &Command) -> bool {
+        let Command::Resolve { key, step: name, remedy: Remedy::GiveUp, .. } = command else { return false };
+        let steps = self.store.sagas.values().filter(|saga| saga.key == *key).flat_map(|saga| &saga.steps);
+        let mut named = steps.filter(|step| step.name == *name && !step.seen.is_stuck && step.seen.calls > 0);
+        named.any(|step| step.poll == Poll::Woken || step.seen.running.is_some() && step.seen.calls > 1)
     }
 
     /// A pause takes several entries. A crash between them must cost no more than a crash during the call.
@@ -211,8 +226,8 @@ impl World {
     fn send(&mut self, command: Command) {
         let engine = &self.fixture.engine;
         let config = &self.store.config;
-        let usage =
-            [(engine.archive_bytes(), config.max_archive_bytes), (engine.sagas().len(), config.max_sagas)];
+        let archive_bytes = if engine.holds_starts() { 0 } else { engine.archive_bytes() };
+        let usage = [(archive_bytes, config.max_archive_bytes), (engine.sagas().len(), config.max_sagas)];
         let reached_limit = usage.into_iter().find(|(used, limit)| used >= limit).map(|(_, limit)| limit);
         let notices = self.fixture.send(self.store.now, command.clone());
         self.store.judge(command, reached_limit, &notices);
@@ -235,7 +250,11 @@ impl World {
                 Command::Signal { id: ID, key, step, value: self.value(), unfit: self.unfit() }
             }
             60..76 => {
-                let (key, step) = self.target(Filter::NeedsOperator, |step| step.seen.is_stuck)?;
+                let (key, step) = if self.random.one_in(6) {
+                    self.target(Filter::Open, |step| step.poll == Poll::Pauses)?
+                } else {
+                    self.target(Filter::NeedsOperator, |step| step.seen.is_stuck)?
+                };
                 let done = Remedy::Done(self.value());
                 let remedies = [
                     Remedy::Retry,
@@ -287,7 +306,7 @@ impl World {
         reconcile(match self.random.index(8) {
             0..3 => HoldAction::Cancel(key),
             3..6 => HoldAction::Release(key),
-            6 => HoldAction::ReleaseUpTo(SagaId(self.store.last_id.saturating_sub(self.random.below(8)))),
+            6 => HoldAction::Removed(SagaId(self.store.last_id)),
             _ => HoldAction::Lift,
         })
     }
@@ -333,12 +352,13 @@ impl World {
             return Returned::Done(self.value());
         }
         let reason = self.random.pick(&["", "no", "défaut"]).into();
-        match self.random.index(11) {
+        match self.random.index(13) {
             0 | 1 => Returned::Refused(reason),
             2 => Returned::Unreadable { reason, has_begun: self.random.one_in(2) },
             3 => Returned::Unstorable(reason),
             4 => Returned::NotBegun(reason),
             5 => Returned::Mistaken(reason),
+            6 | 7 => Returned::NotSent(reason),
             _ => Returned::Failed(reason),
         }
     }

@@ -88,6 +88,9 @@ impl Step {
         self.is_refused = false;
         self.backoff = Default::default();
         self.wakes_at = None;
+        if self.poll == Poll::Pauses {
+            self.poll = Poll::Nothing;
+        }
     }
 
     const fn needs_operator(&self) -> bool {
@@ -329,7 +332,7 @@ impl Saga {
                 (None, Work::Signal(_)) => step.is_refused = true,
                 _ => self.pass(at),
             }
-        } else if seen.failures >= max_attempts || seen.restarts >= max_restarts {
+        } else if seen.failures + seen.restarts >= max_attempts || seen.restarts >= max_restarts {
             self.fail(at, Cause::Exhausted(step_id(at)));
         } else {
             return false;
@@ -404,6 +407,14 @@ impl Saga {
             }
             Returned::Refused(_) => self.steps[at].is_refused = is_current,
             Returned::NotBegun(_) => {}
+            Returned::NotSent(_) if !is_current => {}
+            Returned::NotSent(_) => {
+                let step = &mut self.steps[at];
+                let policy = &step.defined.policy;
+                let longest = policy.max_backoff.min(policy.backoff * (1 << step.seen.calls.min(9) >> 1));
+                step.backoff = (rules.now.after(longest / 2), rules.now.after(longest));
+                step.poll = if step.seen.failures == 0 { Poll::Pauses } else { Poll::Nothing };
+            }
             Returned::Unreadable { has_begun, .. } => {
                 if has_begun {
                     self.withdraw(at);
@@ -424,6 +435,8 @@ impl Saga {
                     let end = rules.now.after(pause.clamp(policy.backoff, policy.max_backoff));
                     step.backoff = (end, end);
                     step.poll = Poll::Pauses;
+                } else {
+                    step.poll = Poll::Woken;
                 }
             }
             _ => {
@@ -444,6 +457,15 @@ impl Saga {
         step.seen.running = None;
         step.seen.may_have_effect = true;
         step.seen.failures += u16::from(step.defined.is_at_most_once && self.cause.is_none());
+    }
+
+    /// A call has outlasted a graceful stop. No step with one attempt is called again.
+    pub(super) fn outlast_stop(&mut self, at: usize) {
+        self.withdraw(at);
+        let step = &mut self.steps[at];
+        if step.defined.policy.max_attempts == 1 && self.cause.is_none() {
+            step.seen.failures = 1;
+        }
     }
 
     const fn pause(&mut self) {
@@ -523,6 +545,9 @@ impl Saga {
         }
         let ends_pause = remedy == Remedy::Retry && self.status() == Status::Paused;
         self.is_paused &= !ends_pause;
+        if remedy == Remedy::GiveUp && self.steps[at].poll == Poll::Pauses && self.has_turn(at) {
+            self.steps[at].seen.is_stuck = true;
+        }
         let step = &mut self.steps[at];
         if !step.needs_operator() {
             let is_repeated = remedy == Remedy::GiveUp && step.seen.is_given_up;

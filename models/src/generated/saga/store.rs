@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate::id::RequestId;
 use quorate::internal::saga::retrying_sagas;
@@ -17,6 +18,9 @@ use super::fixture::START;
 use super::plans::Draft;
 use super::reference::{Poll, Rules, Saga};
 
+/// How long keys are kept after a hold.
+const KEY_GRACE: Duration = Duration::from_secs(60 * 60);
+
 /// The positions of a deployed plan, and of the step in it whose limits apply.
 type Lane = (usize, usize);
 
@@ -24,10 +28,13 @@ pub(super) struct Store {
     pub(super) config: Config,
     pub(super) now: WallTime,
     pub(super) sagas: BTreeMap<SagaId, Saga>,
+    /// The sagas whose retention has passed.
+    expired: BTreeMap<SagaId, Saga>,
     pub(super) last_id: u64,
     pub(super) run: Run,
     /// Whether new sagas are held. `None` if the store does not come from a disaster recovery.
     holds_starts: Option<bool>,
+    pub(super) keeps_keys_until: WallTime,
     /// The report of each saga's end. Unlike the reference, it has the errors.
     ends: BTreeMap<SagaId, Arc<Workflow>>,
     call_keys: BTreeMap<(SagaId, StepId, Action), String>,
@@ -67,9 +74,11 @@ impl Store {
             config,
             now: START,
             sagas: BTreeMap::new(),
+            expired: BTreeMap::new(),
             last_id: 0,
             run: Run::default(),
             holds_starts: None,
+            keeps_keys_until: START,
             ends: BTreeMap::new(),
             call_keys: BTreeMap::new(),
             used_call_keys: BTreeSet::new(),
@@ -91,9 +100,12 @@ impl Store {
         self.run.lanes = lanes.len();
     }
 
-    /// A disaster recovery from a disk that lacks nothing. A restart must follow.
-    pub(super) fn hold_all(&mut self) {
+    /// A disaster recovery from a disk that lacks nothing. A restart must follow. The hold keeps every saga
+    /// that `engine` has found on that disk, even one whose retention had passed.
+    pub(super) fn hold_all(&mut self, engine: &Engine) {
+        self.sagas.extend(engine.archived_sagas().filter_map(|saga| self.expired.remove_entry(&saga.id)));
         self.holds_starts = Some(true);
+        self.keeps_keys_until = WallTime(u64::MAX);
         self.sagas.values_mut().for_each(|saga| saga.is_held = saga.ended_at.is_none());
     }
 
@@ -101,7 +113,7 @@ impl Store {
         self.sagas
             .values()
             .filter_map(|saga| saga.ended_at)
-            .any(|at| at.after(self.config.retention) <= self.now)
+            .any(|at| at.after(self.config.retention).max(self.keeps_keys_until) <= self.now)
     }
 
     /// Judges the notices that `command` has caused. `reached_limit` is the limit of the table or the archive, if one was full.
@@ -138,8 +150,13 @@ impl Store {
             assert_eq!(settled.contains(id), saga.has_settled, "the notice of {saga:?}");
             saga.has_settled = false;
         }
-        self.sagas
-            .retain(|_, saga| saga.ended_at.is_none_or(|at| self.now < at.after(self.config.retention)));
+        let is_expired = |saga: &Saga| {
+            saga.ended_at
+                .is_some_and(|at| at.after(self.config.retention).max(self.keeps_keys_until) <= self.now)
+        };
+        let expired: Vec<_> =
+            self.sagas.iter().filter(|(_, saga)| is_expired(saga)).map(|(id, _)| *id).collect();
+        self.expired.extend(expired.iter().filter_map(|id| self.sagas.remove_entry(id)));
         self.assert_no_call_is_due();
     }
 
@@ -187,7 +204,7 @@ impl Store {
     }
 
     fn find(&self, key: &str) -> Option<SagaId> {
-        self.sagas.iter().find(|(_, saga)| *saga.key == *key).map(|(id, _)| *id)
+        self.sagas.iter().rfind(|(_, saga)| *saga.key == *key).map(|(id, _)| *id)
     }
 
     fn execute(&mut self, command: Command, reached_limit: Option<usize>) -> Option<Reply> {
@@ -229,18 +246,11 @@ impl Store {
             _ if self.holds_starts.is_none() => Reply::Refused(Refusal::NotHeld),
             HoldAction::Cancel(key) => self.change(&key, &[], |saga| saga.cancel_held(rules)),
             HoldAction::Release(key) => self.change(&key, &[], |saga| saga.release(rules)),
-            HoldAction::ReleaseUpTo(last) => {
-                let mut released = Vec::new();
-                for (id, saga) in self.sagas.range_mut(..=last) {
-                    if saga.is_held && saga.release(rules).is_ok() {
-                        saga.settle(rules);
-                        released.push(*id);
-                    }
-                }
-                Reply::Listed(released)
-            }
+            HoldAction::Removed(_) => Reply::Refused(Refusal::InvalidRemedy),
             HoldAction::Lift => {
-                self.holds_starts = Some(false);
+                if self.holds_starts.replace(false) == Some(true) {
+                    self.keeps_keys_until = self.now.after(KEY_GRACE);
+                }
                 Reply::Listed(Vec::new())
             }
             other => panic!("the reference lacks {other:?}"),
@@ -373,7 +383,7 @@ impl Store {
             run.calls.sort_by_key(|open| open.call.step);
             for OpenCall { call, .. } in run.calls.drain(..) {
                 let saga = self.sagas.get_mut(&call.saga.id).unwrap();
-                saga.withdraw(call.step.0.into());
+                saga.outlast_stop(call.step.0.into());
                 saga.settle(rules);
             }
         }
@@ -407,7 +417,7 @@ impl Store {
         }
         // A step that an operator has recorded as done may never have been called.
         if let Some(key) = self.call_keys.get(&(call.saga.id, call.step, Action::Do)) {
-            assert_eq!(call.idempotency_key(), *key);
+            assert_eq!(call.step_key(), *key);
         }
     }
 

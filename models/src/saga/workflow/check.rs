@@ -28,6 +28,7 @@ const KEY: &str = "a";
 /// throughout, and the saga must be able to complete.
 ///
 /// A step with items runs for two, such as `reserve[0]` and `reserve[1]`. A condition is true or false. Rates are ignored.
+/// A step that starts a child is checked as one call, so check the child's plan separately.
 /// A plan does not show which functions answer "not yet", so name them with [`polling`](Self::polling).
 ///
 /// Your functions are not called. A retry has no backoff, no operator resolves a stuck step, and each request waits until earlier
@@ -38,7 +39,6 @@ const KEY: &str = "a";
 #[must_use = "call `assert_holds`"]
 pub struct PlanCheck {
     spec: PlanSpec,
-    max_attempts: u16,
     max_crashes: u64,
     search: UserSearch,
 }
@@ -55,10 +55,13 @@ impl PlanCheck {
             Err(error) => panic!("INVALID: {error}"),
         };
         let items: Vec<u32> = plan.steps().iter().filter_map(|step| step.items.map(|_| ITEMS)).collect();
-        let steps = match plan.with_items(&items) {
+        let mut steps = match plan.with_items(&items) {
             Ok(run) => run.steps().to_vec(),
             Err(refusal) => panic!("INVALID: {refusal}"),
         };
+        for step in steps.iter_mut().filter(|step| step.work == Work::Child) {
+            step.work = Work::Call;
+        }
         let Config { max_restarts, max_calls, .. } = Config::new(ClusterId(1), Vec::new(), 0);
         let workflow = WorkflowSpec {
             script: script(name, version, &steps),
@@ -74,8 +77,8 @@ impl PlanCheck {
             expect: [true, false, false],
             ..WorkflowSpec::default()
         };
-        let spec = PlanSpec { workflow, invariants: Vec::new() };
-        Self { spec, max_attempts: 1, max_crashes: 1, search: UserSearch::DEFAULT }
+        let spec = PlanSpec { workflow, invariants: Vec::new(), max_attempts: 1 };
+        Self { spec, max_crashes: 1, search: UserSearch::DEFAULT }
     }
 
     /// Adds an invariant. It must hold after each step of the engine, and after each recovery.
@@ -100,9 +103,10 @@ impl PlanCheck {
         self
     }
 
-    /// Lowers the attempts of each step and each compensation to this number: 1 by default. A crash repeats a call all the same.
+    /// Lowers the attempts of each step and each compensation to this number: 1 by default. A crash repeats a call all the same,
+    /// if the step's own policy has an attempt left.
     pub const fn max_attempts(mut self, attempts: u16) -> Self {
-        self.max_attempts = attempts;
+        self.spec.max_attempts = attempts;
         self
     }
 
@@ -132,12 +136,10 @@ impl PlanCheck {
     #[track_caller]
     #[inline] // Only a crate that calls this function compiles the checker for its spec.
     pub fn assert_holds(self) {
-        let Self { mut spec, max_attempts, max_crashes, search } = self;
-        assert!(max_attempts > 0, "max_attempts is 0, but must be at least 1");
+        let Self { mut spec, max_crashes, search } = self;
+        assert!(spec.max_attempts > 0, "max_attempts is 0, but must be at least 1");
         for PlanStep { policy, rate, .. } in &mut spec.workflow.steps {
             *rate = None;
-            policy.max_attempts = policy.max_attempts.min(max_attempts);
-            policy.max_undo_attempts = policy.max_undo_attempts.min(max_attempts);
             policy.backoff = Duration::ZERO;
             policy.max_backoff = PAUSE;
         }

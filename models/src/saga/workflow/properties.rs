@@ -11,7 +11,7 @@ use quorate::saga::workflow::{
     Call, Command, Engine, Notice, PlanStep, Remedy, Request, Returned, Status, StepState, WallTime, Work,
     Workflow,
 };
-use quorate::saga::{Action, Cause, Kind, SagaId, StepId};
+use quorate::saga::{Action, Cause, Kind, Policy, SagaId, StepId};
 
 use super::polling::{FREE_PAUSE, HARMLESS_WAKE, PAUSE_ENDS, Polls, woken_step};
 use super::{STALE, WorkflowSpec};
@@ -26,6 +26,7 @@ const REVERSE_ORDER: &str = "a step is compensated after those that depend on it
 /// undo. A saga that was given up lists every step that may still have an effect.
 const TRUE_END: &str = "the end of a workflow names every effect that may remain";
 const RESTART_LIMIT: &str = "a step is not called again after max_restarts";
+const ATTEMPT_LIMIT: &str = "a call that a crash interrupts uses up an attempt";
 /// A step never has more restarts than calls. And two *suspects*, steps with so many restarts that they may
 /// be crashing the process, are not called concurrently, unless `PROBATION` has passed.
 const FAIR_RESTARTS: &str = "only running steps count restarts, and suspects run one at a time";
@@ -52,13 +53,14 @@ const CANCELLABLE: &str = "a saga can be cancelled exactly until its pivot is ca
 /// from starting.
 const PROBATION: Duration = Duration::from_secs(10);
 
-pub(super) const ALL: [&str; 25] = [
+pub(super) const ALL: [&str; 26] = [
     RESULT_STAYS,
     RESULT_REACHES,
     ONE_CALL,
     REVERSE_ORDER,
     TRUE_END,
     RESTART_LIMIT,
+    ATTEMPT_LIMIT,
     FAIR_RESTARTS,
     ONE_SAGA,
     FRESH_IDS,
@@ -181,7 +183,7 @@ impl History {
         for output in seen.outputs {
             match output {
                 Output::Notify(Notice::Call(call)) => {
-                    let has_own_key = call.call_key() != call.idempotency_key();
+                    let has_own_key = call.call_key() != call.step_key();
                     ensure(has_own_key == (call.action == Action::Undo), OWN_KEY)?;
                     self.on_call(spec, call)?;
                 }
@@ -292,10 +294,11 @@ impl History {
         (self.needs_tick, self.has_crashed) = (true, true);
         self.polls.on_crash();
         self.is_draining = false;
-        self.drain_deadline = None;
+        // A drain whose time is over has withdrawn the open calls, even if the crash has lost its notice.
+        let is_withdrawn = self.drain_deadline.take().is_some_and(|at| at.0 <= self.clock);
         self.was_drained = std::mem::take(&mut self.is_drained);
         let open = std::mem::take(&mut self.open);
-        for call in &open {
+        for call in open.iter().filter(|_| !is_withdrawn) {
             self.step(call.saga, call.step).into_iter().for_each(|past| past.crashes += 1);
         }
         self.sagas.values_mut().flat_map(|saga| &mut saga.steps).for_each(|step| step.has_returned = false);
@@ -346,6 +349,8 @@ impl History {
             past.may_have_effect = true;
         }
         ensure(past.crashes < spec.max_restarts, RESTART_LIMIT)?;
+        let Policy { max_attempts, max_undo_attempts, .. } = defined.policy;
+        ensure(past.crashes < if past.is_undoing { max_undo_attempts } else { max_attempts }, ATTEMPT_LIMIT)?;
         self.open.push(OpenCall {
             saga: saga.id,
             step: *step,

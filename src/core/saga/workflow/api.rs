@@ -109,7 +109,7 @@ pub enum Command {
     /// Prepares a graceful stop: until its restart, the engine makes no further call. [`Notice::Drained`] follows.
     Drain,
     /// As [`Drain`](Self::Drain), with a time limit. Calls that outlast it have an unknown outcome, and are repeated after the
-    /// restart. They count neither as attempts nor as restarts.
+    /// restart. They count neither as attempts nor as restarts, except in a step that has only one attempt.
     DrainWithin(Duration),
     /// As [`Start`](Self::Start), for a plan that has steps with [`items`](super::PlanStep::items).
     StartWithItems {
@@ -155,12 +155,12 @@ pub enum Command {
 pub enum HoldAction {
     /// As [`Command::Cancel`], for the held saga with this key. The saga stays held.
     Cancel(Arc<str>),
-    /// Lets the saga with this key continue, if it is held.
+    /// Lets the saga with this key continue, if it is held, together with its children.
     Release(Arc<str>),
-    /// Releases up to 128 held sagas that have their plan, and at most this id. The reply is a
-    /// [`Notice::Listed`] with those sagas.
-    ReleaseUpTo(SagaId),
-    /// Stops holding new sagas, and releases none. The reply is an empty [`Notice::Listed`].
+    /// Always refused. An earlier release may still send it, and the variants keep their numbers on the wire.
+    #[doc(hidden)]
+    Removed(SagaId),
+    /// Stops holding new sagas, and releases none. Keys begin to expire again an hour later. The reply is an empty [`Notice::Listed`].
     Lift,
 }
 
@@ -252,6 +252,9 @@ pub enum Remedy {
     /// It will never succeed. After a compensation, the earlier steps are still compensated. After any other step, those that
     /// depend on it are skipped, and nothing is compensated. The saga ends as [`Status::GivenUp`](super::Status::GivenUp).
     ///
+    /// A step that polls, or waits after [`Returned::NotSent`], accepts this although it is not stuck. The answer to a poll that is
+    /// running is ignored.
+    ///
     /// A paused or held saga accepts this for any step that was not given up before. It ends at once, and nothing is compensated.
     GiveUp,
 }
@@ -292,6 +295,21 @@ pub enum Returned {
     ///
     /// For a step that runs [at most once](super::PlanStep::is_at_most_once), it equals [`Failed`](Self::Failed).
     NotYet(Duration),
+    /// The function has sent nothing, for this reason, so this call has had no effect. It is called again after a backoff that grows
+    /// with the number of its calls. This costs no attempt, not even in a step that runs [at most once](super::PlanStep::is_at_most_once).
+    NotSent(Arc<str>),
+    /// The answer of a step that [starts a child](super::Work::Child): which saga to start. If the child is too large, the step is
+    /// refused.
+    Child {
+        /// The name of the child's plan.
+        name: Arc<str>,
+        /// The version of that plan.
+        version: Version,
+        /// The child's input.
+        input: Arc<[u8]>,
+        /// As in [`Command::StartWithItems`].
+        items: Vec<u32>,
+    },
 }
 
 /// A call of a step or of its compensation.
@@ -309,16 +327,17 @@ pub struct Call {
 }
 
 impl Call {
-    /// The same for all calls of this step and of its compensation, and for no other step of any saga. It has at most 40
-    /// characters: digits, `a` to `f`, and `-`.
+    /// The [call key](Self::call_key) of the step, also during its compensation. Never send it as the idempotency key of a
+    /// compensation. It has at most 40 characters: digits, `a` to `f`, and `-`. In a child, it extends the key
+    /// of the parent's step by up to 3 characters.
     #[must_use]
-    pub fn idempotency_key(&self) -> String {
+    pub fn step_key(&self) -> String {
         self.saga.call_key(self.step, Action::Do)
     }
 
-    /// The key by which the called system deduplicates. For a step it equals the [idempotency key](Self::idempotency_key). A
-    /// compensation has another one, or that system would take it for a repetition of the step. It has at most 42 characters, of the
-    /// same alphabet.
+    /// The idempotency key, by which the called system deduplicates. It is the same for all calls of this step, and no other
+    /// step of any saga has it. A compensation has another one, or that system would take it for a repetition of the step. It
+    /// has at most 42 characters, of the same alphabet as the [step's key](Self::step_key).
     #[must_use]
     pub fn call_key(&self) -> String {
         self.saga.call_key(self.step, self.action)
@@ -426,6 +445,9 @@ pub enum Refusal {
     /// In a held saga, another step must be recorded first: one that this step waits for or, for a
     /// compensation, one that waits for this step.
     OutOfTurn,
+    /// The saga is a child, and its parent decides. A held child is released with its parent. A child that has done all its steps
+    /// cannot be given up while its parent runs forward.
+    BelongsToParent,
 }
 
 impl fmt::Display for Refusal {
@@ -458,7 +480,8 @@ impl fmt::Display for Refusal {
             }
             Self::Held => "the saga is held after a recovery: try again once an operator has released it",
             Self::NotHeld => "the saga is not held, or the cluster does not come from a recovery",
-            Self::OutOfTurn => "another step comes first: record steps in their order, and compensations in reverse order",
+            Self::BelongsToParent => "the saga is a child: release, cancel or give up its parent instead",
+            Self::OutOfTurn => "another step comes first: record steps in their order, compensations in reverse order, and a child before its parent",
         })
     }
 }

@@ -7,10 +7,11 @@ use alloc::vec::Vec;
 
 use super::decide::Due;
 use super::lanes::Waiting;
-use super::{Call, Drain, Engine, Event, Notice, Plan, PlanStep, Returned, WallTime, Workflow};
+use super::request::NewSaga;
+use super::{Call, Drain, Engine, Event, Notice, Plan, Returned, WallTime, Work, Workflow};
 use crate::machine::Context;
-use crate::saga::{Action, Event as Progress, Kind, SagaId, StepId};
-use crate::versions::ADAPTIVE_LEVEL;
+use crate::saga::{Action, Event as Progress, Kind, SagaId, StepId, StepSet};
+use crate::versions::{ADAPTIVE_LEVEL, CHILDREN_LEVEL};
 
 /// The most alarms that we handle during one request, so that the event loop is not blocked for long.
 const ALARMS_PER_STEP: usize = 256;
@@ -35,7 +36,10 @@ impl Engine {
             // This is the first request after a restart. Start from the latest time in our records, so that
             // we notice if the clock was set back while we were down.
             let times = self.sagas().map(|saga| saga.ended_at.unwrap_or(saga.started_at));
-            self.clock.now = times.chain(self.archive.latest_end()).fold(self.recorded_time, WallTime::max);
+            self.clock.now = times
+                .chain(self.archive.latest_end())
+                .chain(self.lifted_at)
+                .fold(self.recorded_time, WallTime::max);
         }
         if self.clock.read(now) && self.resumed {
             self.lanes.set_back(now);
@@ -69,20 +73,31 @@ impl Engine {
         Some((&saga.state, saga.plan.as_ref()?.get(&self.config)?))
     }
 
-    /// Records all events that are due, queues the steps to call, and sets the saga's alarm.
+    /// Advances saga `id`, and then each relative that the changes affect.
     pub(super) fn advance(&mut self, id: SagaId, cx: &mut impl Context<Self>) {
+        self.advance_alone(id, cx);
+        let mut affected = self.affected_relatives(id);
+        while let Some(relative) = affected.pop() {
+            if self.advance_alone(relative, cx) {
+                affected.extend(self.affected_relatives(relative));
+            }
+        }
+    }
+
+    /// Records all events that are due, queues the steps to call, and sets the saga's alarm. Returns whether it
+    /// has recorded an event.
+    fn advance_alone(&mut self, id: SagaId, cx: &mut impl Context<Self>) -> bool {
+        let mut has_changed = false;
         let mut has_settled = false;
-        let saga = loop {
-            let Some(saga) = self.sagas.get_mut(&id) else { return };
-            let plan = saga.plan.as_ref().and_then(|plan| plan.get(&self.config));
-            let event = plan.and_then(|plan| saga.state.next_event(plan, &self.config, self.clock));
-            let Some(event) = event else { break saga };
+        while let Some(event) = self.next_event(id) {
+            has_changed = true;
             has_settled |= matches!(event, Event::Ended(_) | Event::Progress(Progress::Stuck(_)));
             if matches!(event, Event::WaitsUntil(..)) {
                 self.record_time(id, cx);
             }
             self.record(id, event, cx);
-        };
+        }
+        let Some(saga) = self.sagas.get_mut(&id) else { return false };
         saga.end_pause_for_compensation();
         saga.count_retries(&self.config, &mut self.lanes);
         if has_settled {
@@ -93,28 +108,53 @@ impl Engine {
         } else {
             self.troubled.remove(&id);
         }
-        self.ended.extend(saga.state.ended_at.map(|at| (at, id)));
-        let mut alarm = saga.state.ended_at.map(|at| self.clock.end_of(at, self.config.retention));
-        let may_run = alarm.is_none() && !saga.state.is_held;
-        if let Some(plan) = saga.plan.as_ref().and_then(|plan| plan.get(&self.config)).filter(|_| may_run) {
-            alarm = saga.state.deadline(plan, self.clock);
-            for (step, due) in saga.state.due(plan, &self.config, self.clock) {
-                match due {
-                    Due::Call if saga.queued.contains(step) => {}
-                    Due::Call => {
-                        saga.queued.insert(step);
-                        let urgency = saga.state.urgency(step, plan, self.clock);
-                        self.lanes.push(&self.config, &saga.state, step, urgency);
-                    }
-                    Due::At(at) => alarm = Some(alarm.map_or(at, |other| other.min(at))),
-                    Due::Event(_) | Due::Answer | Due::Paused => {}
-                }
-            }
-        }
-        if let Some(old) = core::mem::replace(&mut saga.alarm, alarm) {
+        let alarm = match saga.state.ended_at {
+            Some(at) => self.begin_retention(id, at),
+            None => self.queue_due_steps(id),
+        };
+        if let Some(old) = self.sagas.get_mut(&id).and_then(|saga| core::mem::replace(&mut saga.alarm, alarm))
+        {
             self.alarms.remove(&(old, id));
         }
         self.alarms.extend(alarm.map(|at| (at, id)));
+        has_changed
+    }
+
+    /// Lets an ended saga move to the archive, and returns when it expires. A child waits for its parent's end.
+    fn begin_retention(&mut self, id: SagaId, ended_at: WallTime) -> Option<WallTime> {
+        if self.open_parent(id).is_some() {
+            self.families.pinned.insert(id);
+            return None;
+        }
+        self.families.pinned.remove(&id);
+        self.ended.insert((ended_at, id));
+        Some(self.expiry(ended_at))
+    }
+
+    /// Queues the steps of an open saga that are due for a call, and returns the time of its next alarm.
+    fn queue_due_steps(&mut self, id: SagaId) -> Option<WallTime> {
+        let (saga, plan) = self.planned(id).filter(|(saga, _)| !saga.is_held)?;
+        let mut alarm = saga.deadline(plan, self.clock);
+        let mut calls = StepSet::EMPTY;
+        for (step, due) in saga.due(plan, &self.config, self.clock, self.families.started(id)) {
+            match due {
+                Due::Call => calls.insert(step),
+                Due::At(at) => alarm = Some(alarm.map_or(at, |other| other.min(at))),
+                Due::Event(_) | Due::Answer | Due::Child | Due::Paused => {}
+            }
+        }
+        for step in calls.iter() {
+            let is_queued = self.sagas.get(&id)?.queued.contains(step);
+            let priority = (!is_queued).then(|| self.priority(id, step));
+            let saga = self.sagas.get_mut(&id)?;
+            if let Some(priority) = priority {
+                saga.queued.insert(step);
+                self.lanes.push(&self.config, &saga.state, step, priority);
+            } else if saga.state.is_woken(step) {
+                self.lanes.promote(&self.config, &saga.state, step);
+            }
+        }
+        alarm
     }
 
     /// Handles the alarms that are due: advances open sagas, and forgets ended ones whose retention period is
@@ -124,7 +164,7 @@ impl Engine {
             let Some(&(at, id)) = self.alarms.first().filter(|(at, _)| *at <= now) else { return };
             // Check the retention period again before we forget an ended saga. If the alarm was computed
             // while the clock was behind, it fires too early.
-            let is_retained = |ended_at| self.clock.end_of(ended_at, self.config.retention) > now;
+            let is_retained = |ended_at| self.expiry(ended_at) > now;
             if self.sagas.get(&id).is_some_and(|saga| saga.state.ended_at.is_none_or(is_retained)) {
                 self.advance(id, cx);
             } else {
@@ -164,7 +204,7 @@ impl Engine {
             // Check the deadline here too. `ring_alarms` handles only `ALARMS_PER_STEP` alarms at a time, so
             // the deadline may have passed without the compensation having started.
             let is_in_time = saga.deadline(plan, self.clock).is_none_or(|deadline| deadline > self.clock.now);
-            let mut steps = saga.due(plan, &self.config, self.clock);
+            let mut steps = saga.due(plan, &self.config, self.clock, self.families.started(id));
             is_in_time && steps.any(|(other, due)| other == step && matches!(due, Due::Call))
         })
     }
@@ -198,15 +238,22 @@ impl Engine {
         // one from before a restart, must not finish this one.
         let current = saga.step(step).filter(|step| step.calls == number).and_then(|step| step.running);
         let (Some(action), Some(defined)) = (current, plan.definition.step(step)) else { return };
+        let retry_at = |tries| now.after(defined.policy.backoff_after(tries).at(jitter(id, number)));
         let failed = |reason: &str| {
-            let backoff =
-                defined.policy.backoff_after(saga.progress.failed_attempts.get(step).saturating_add(1));
-            Event::Failed(step, saga.error_after(step, reason), now.after(backoff.at(jitter(id, number))))
+            let tries = saga.progress.failed_attempts.get(step).saturating_add(1);
+            Event::Failed(step, saga.error_after(step, reason), retry_at(tries))
         };
         let is_repeatable = || {
             action == saga.progress.direction() && (action == Action::Undo || !self.is_at_most_once(id, step))
         };
-        let event = match returned {
+        let event = match self.fit_to_work(plan.work(step), returned) {
+            Returned::Child { name, version, input, items } => {
+                self.lanes.end((id, step), now);
+                // A deadline that has passed comes first.
+                self.advance(id, cx);
+                self.start_child((id, step), NewSaga { name, version, input, items }, cx);
+                return self.advance(id, cx);
+            }
             Returned::Done(_) | Returned::Unstorable(_) if action == Action::Undo => {
                 Ok(Event::Progress(Progress::Undone(step)))
             }
@@ -219,7 +266,11 @@ impl Engine {
             Returned::Failed(reason) | Returned::Mistaken(reason) => Ok(failed(&reason)),
             Returned::Unreadable { reason, has_begun } => Err(Withdrawal::Unreadable { reason, has_begun }),
             Returned::Unstorable(reason) => Err(Withdrawal::Unstorable(reason)),
-            Returned::NotBegun(reason) => Err(Withdrawal::NotBegun(reason)),
+            Returned::NotBegun(reason) => Err(Withdrawal::NotBegun { reason, retry_at: None }),
+            Returned::NotSent(reason) => {
+                let retry_at = Some(retry_at(u16::try_from(number).unwrap_or(u16::MAX)));
+                Err(Withdrawal::NotBegun { reason, retry_at })
+            }
             Returned::NotYet(_) if action == Action::Do && self.is_at_most_once(id, step) => {
                 Ok(failed("the step has answered \"not yet\", but runs at most once: poll in a later step"))
             }
@@ -243,6 +294,18 @@ impl Engine {
         self.advance(id, cx);
     }
 
+    /// Replaces an answer that does not fit the step's `work`, or that the group cannot record yet.
+    fn fit_to_work(&self, work: Option<Work>, returned: Returned) -> Returned {
+        match (work == Some(Work::Child), &returned) {
+            (true, Returned::Done(_)) => Returned::Mistaken("the step must return a child, not a result".into()),
+            (false, Returned::Child { .. }) => Returned::Mistaken("the step must return a result, not a child".into()),
+            (true, Returned::Child { .. }) if self.level < CHILDREN_LEVEL => Returned::NotSent(
+                "children need level 3: upgrade all nodes, and start them without --stay-at-level or max_level".into(),
+            ),
+            _ => returned,
+        }
+    }
+
     /// Finishes a call without counting it as a failed attempt, and pauses the saga or marks the step as
     /// stuck if `withdrawal` requires it.
     fn withdraw(
@@ -256,16 +319,22 @@ impl Engine {
             // entry (see `room.rs`). Record the call as interrupted instead, which counts as a restart.
             return self.record(id, Event::Interrupted(step), cx);
         }
-        let Some(&PlanStep { kind, is_at_most_once, .. }) =
-            self.planned(id).and_then(|(_, plan)| plan.step(step))
-        else {
-            return;
+        let Some(defined) = self.planned(id).and_then(|(_, plan)| plan.step(step)) else { return };
+        let kind = defined.kind;
+        // A stop leaves the outcome unknown, as a crash does, so it must not lead to a second call of a step
+        // with one attempt either.
+        let is_at_most_once = if matches!(withdrawal, Withdrawal::Stopped) {
+            defined.has_single_call()
+        } else {
+            defined.is_at_most_once
         };
         let Some(retained) = self.sagas.get_mut(&id) else { return };
         let saga = Arc::make_mut(&mut retained.state);
         let runs_forward = saga.progress.cause.is_none();
-        let has_begun =
-            !matches!(withdrawal, Withdrawal::NotBegun(_) | Withdrawal::Unreadable { has_begun: false, .. });
+        let has_begun = !matches!(
+            withdrawal,
+            Withdrawal::NotBegun { .. } | Withdrawal::Unreadable { has_begun: false, .. }
+        );
         // A step that runs at most once has used up its only call if the function began. Count a failed
         // attempt after all, so that it is not called again.
         if is_at_most_once && has_begun && runs_forward {
@@ -273,7 +342,12 @@ impl Engine {
         }
         retained.is_mistaken |= runs_forward && matches!(withdrawal, Withdrawal::Mistaken(_));
         let needs_operator = match withdrawal {
-            Withdrawal::NotBegun(reason) => {
+            Withdrawal::NotBegun { reason, retry_at } => {
+                // If the compensation has started during the call, the backoff must not delay the undo.
+                let direction = Some(saga.progress.direction());
+                saga.change(step, |step| {
+                    step.wakes_at = retry_at.filter(|_| step.running == direction).or(step.wakes_at);
+                });
                 saga.withdraw_call(step, &reason, has_begun);
                 false
             }
@@ -309,7 +383,7 @@ impl Engine {
 
 /// The reasons for which a call finishes without counting as a failed attempt.
 enum Withdrawal {
-    NotBegun(Arc<str>),
+    NotBegun { reason: Arc<str>, retry_at: Option<WallTime> },
     Stopped,
     Mistaken(Arc<str>),
     Unreadable { reason: Arc<str>, has_begun: bool },

@@ -11,10 +11,11 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::failures::NOT_YET;
-use super::{Command, Engine, Entry, Event, MAX_NAME_BYTES, Refusal, WallTime, Work};
+use super::{Command, Engine, Entry, Event, MAX_NAME_BYTES, Refusal, WallTime, Work, Workflow};
 use crate::id::RequestId;
 use crate::machine::Context;
-use crate::saga::{Event as Progress, SagaId, StepId};
+use crate::saga::{Event as Progress, Kind, SagaId, StepId};
+use crate::versions::ADAPTIVE_LEVEL;
 
 /// A wake travels as a `Command::Signal` with this reserved step name. The name is longer than any step's may
 /// be, so an older release cannot mistake it for a real signal.
@@ -26,13 +27,27 @@ const WOKEN: WallTime = WallTime(0);
 
 impl Command {
     /// Ends the pause of a step or a compensation that has answered [`NotYet`](super::Returned::NotYet). If its call is running and
-    /// gives that answer, the next call follows at once. In any other state of the step, the command is accepted and changes nothing.
+    /// gives that answer, the next call follows at once. That call goes before the others that are queued for the step. In any other
+    /// state of the step, the command is accepted and changes nothing.
     ///
     /// The command is a [`Signal`](Self::Signal) with a reserved name. An engine before 0.1.3 refuses it.
     #[must_use]
     pub fn wake(id: RequestId, key: Arc<str>, step: &str) -> Self {
         let signal = str::from_utf8(WAKE_SIGNAL).unwrap_or_default();
         Self::Signal { id, key, step: signal.into(), value: step.as_bytes().into(), unfit: Vec::new() }
+    }
+}
+
+impl Workflow {
+    /// `wakes_at` also holds the end of a backoff after a failure, which is no pause. A wake must not cut that
+    /// short, or frequent wakes could use up all attempts during a brief outage.
+    fn has_pause(&self, step: StepId) -> bool {
+        self.step(step).is_some_and(|state| state.wakes_at.is_some())
+            && self.progress.failed_attempts.get(step) == 0
+    }
+
+    pub(super) fn is_woken(&self, step: StepId) -> bool {
+        self.step(step).is_some_and(|state| state.wakes_at == Some(WOKEN))
     }
 }
 
@@ -53,10 +68,10 @@ impl Engine {
         // If the saga started to compensate while this call was running, don't make the undo wait for the
         // pause.
         let has_turned = state.running != Some(saga.progress.direction());
-        let ends_at = if is_woken || has_turned { WOKEN } else { self.clock.now.after(pause) };
+        let pause = if has_turned { Duration::ZERO } else { pause };
+        let ends_at = if is_woken { WOKEN } else { self.clock.now.after(pause) };
         // A crash may tear this record and keep only the first few events. They are ordered so that any
-        // prefix costs the step at most one restart, like any other crash during the call, and never a failed
-        // attempt.
+        // prefix costs the step at most one restart, like any other crash during the call, and nothing more.
         let events = [
             // Finishes the running call, and notes that it may have had an effect.
             Event::Interrupted(step),
@@ -75,19 +90,48 @@ impl Engine {
         self.journal.append_events(events.map(|event| Entry::Event(id, event)), cx);
     }
 
+    /// Makes the step `name` stuck if it is polling, so that an operator can give it up. Only its function
+    /// could otherwise end the wait of a pivot, a later step or a compensation.
+    pub(super) fn stop_polling(&mut self, key: &str, name: &str, cx: &mut impl Context<Self>) {
+        let Some(&id) = self.keys.get(key) else { return };
+        // A deadline that has passed comes first.
+        self.advance(id, cx);
+        let Some(step) = self.polling_step(id, name) else { return };
+        if self.sagas.get(&id).and_then(|saga| saga.state.step(step)?.running).is_some() {
+            self.lanes.end((id, step), self.clock.now);
+            self.interrupt(id, step, cx);
+        }
+        self.record(id, Event::Progress(Progress::Stuck(step)), cx);
+    }
+
+    /// The step `name`, if it is pausing, or is running again after a pause.
+    fn polling_step(&self, id: SagaId, name: &str) -> Option<StepId> {
+        let (saga, plan) = self.planned(id)?;
+        let step = saga.step_named(name).filter(|step| plan.work(*step).is_some_and(Work::has_function))?;
+        let state = saga.step(step)?;
+        let polls = match state.running {
+            Some(action) => action == saga.progress.direction() && state.error.as_deref() == Some(NOT_YET),
+            None => saga.has_pause(step),
+        };
+        let may_be_stuck = self.level >= ADAPTIVE_LEVEL
+            || saga.progress.cause.is_some()
+            || plan.step(step)?.kind != Kind::Compensatable;
+        (polls && may_be_stuck && saga.progress.steps_to_call(&plan.definition).contains(step))
+            .then_some(step)
+    }
+
     /// The event that wakes the step `name`, if the step is pausing, or is running and may yet answer "not
     /// yet". Otherwise there is nothing to wake, and this returns `Ok(None)`.
     pub(super) fn wake(&self, id: SagaId, name: &[u8]) -> Result<Option<Event>, Refusal> {
         let (saga, plan) = self.planned(id).ok_or(Refusal::UnknownPlan)?;
         let step = str::from_utf8(name).ok().and_then(|name| saga.step_named(name));
-        let step = step.filter(|step| plan.work(*step) == Some(Work::Call)).ok_or(Refusal::UnknownStep)?;
+        let step = step
+            .filter(|step| plan.work(*step).is_some_and(Work::has_function))
+            .ok_or(Refusal::UnknownStep)?;
         let state = saga.step(step).ok_or(Refusal::UnknownStep)?;
         if !saga.progress.steps_to_call(&plan.definition).contains(step) || state.wakes_at == Some(WOKEN) {
             return Ok(None);
         }
-        // `wakes_at` also holds the end of a backoff after a failure. A wake must not cut that short, or
-        // frequent wakes could use up all attempts during a brief outage.
-        let has_pause = state.wakes_at.is_some() && saga.progress.failed_attempts.get(step) == 0;
-        Ok((has_pause || state.running.is_some()).then_some(Event::WaitsUntil(step, WOKEN)))
+        Ok((saga.has_pause(step) || state.running.is_some()).then_some(Event::WaitsUntil(step, WOKEN)))
     }
 }

@@ -13,12 +13,15 @@ use crate::durable::{
 use crate::id::{CellId, ClusterId};
 use crate::machine::Context;
 use crate::saga::{Canonicalized, EPOCH, Event as Progress, MAX_STEPS, SagaId};
+use crate::versions::CHILDREN_LEVEL;
 
 /// The cell that holds [`Cell::IdFloor`], [`Cell::Floors`] or [`Cell::Recovered`]. We leave cells 1 and 2 to
 /// `Orchestrator`, so that recovery can recognize an orchestrator's store.
 const ID_FLOOR: CellId = CellId(3);
 /// The cell of [`Cell::Time`].
 const TIME: CellId = CellId(4);
+/// The cell of [`Cell::Lifted`].
+const LIFTED: CellId = CellId(5);
 
 /// The value of a durable cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -53,6 +56,8 @@ pub enum Cell {
         /// Whether new sagas are [held](super::Status::Held).
         holds_starts: bool,
     },
+    /// The time at which the hold on starts was [lifted](super::HoldAction::Lift). On Raft, it needs level 3.
+    Lifted(WallTime),
 }
 
 /// An entry of the log.
@@ -71,6 +76,9 @@ pub enum Entry {
     Block(Arc<SagaBlock>),
     /// As [`Saga`](Self::Saga), for a saga that is [held](super::Status::Held).
     Held(Arc<Workflow>),
+    /// As [`Saga`](Self::Saga), for a [child](super::Work::Child). A release without children cannot decode it, and so
+    /// refuses the store instead of running the child on its own. On Raft, it needs level 3.
+    Child(Arc<Workflow>),
 }
 
 impl Engine {
@@ -150,6 +158,7 @@ impl Engine {
     pub(super) fn remove(&mut self, id: SagaId) -> Option<Retained> {
         let saga = self.sagas.remove(&id)?;
         self.keys.remove(&saga.state.key);
+        self.families.remove(id);
         if let Some(at) = saga.alarm {
             self.alarms.remove(&(at, id));
         }
@@ -171,6 +180,15 @@ impl Engine {
         if self.clock.now > self.recorded_time.max(saga.state.started_at).after(TOLERANCE) {
             self.recorded_time = self.clock.now;
             cx.persist(Record::Put { cell: TIME, value: Cell::Time(self.recorded_time) });
+        }
+    }
+
+    /// Notes that the hold on starts is lifted now. While an older release may lead, which could not read the
+    /// cell, only this engine knows the time.
+    pub(super) fn record_lift(&mut self, cx: &mut impl Context<Self>) {
+        self.lifted_at = Some(self.clock.now);
+        if self.level >= CHILDREN_LEVEL {
+            cx.persist(Record::Put { cell: LIFTED, value: Cell::Lifted(self.clock.now) });
         }
     }
 
@@ -216,6 +234,12 @@ impl Engine {
         matches!(image.get(ID_FLOOR), Some(Cell::Recovered { .. }))
     }
 
+    /// As [`holds_starts`](Self::holds_starts), for the engine that would recover from `image`.
+    #[cfg(all(feature = "raft", feature = "wire"))]
+    pub(crate) fn holds_starts_in(image: &Image<Cell, Entry>) -> bool {
+        matches!(image.get(ID_FLOOR), Some(Cell::Recovered { holds_starts: true, .. }))
+    }
+
     /// Replays one entry of the journal during recovery.
     ///
     /// Compaction may have discarded the first `Entry::Saga` of a saga but kept some of its events. `orphans`
@@ -230,7 +254,7 @@ impl Engine {
         self.journal.restore(index)?;
         let is_held = matches!(entry, Entry::Held(_));
         match entry {
-            Entry::Saga(mut state) | Entry::Held(mut state) => {
+            Entry::Saga(mut state) | Entry::Held(mut state) | Entry::Child(mut state) => {
                 let id = state.id;
                 if state.is_held != is_held {
                     Arc::make_mut(&mut state).is_held = is_held;
@@ -293,7 +317,11 @@ impl Engine {
             self.check_saga(state)?;
             let calls = state.steps_where(|step| step.running.is_some()).len();
             running += calls;
-            let goes_on = calls > 0 || state.is_paused || state.is_held || !queued.is_empty();
+            let goes_on = calls > 0
+                || state.is_paused
+                || state.is_held
+                || !queued.is_empty()
+                || self.waits_for_relative(*id);
             let wakes = alarm.is_some_and(|at| self.alarms.contains(&(at, *id)));
             if self.resumed && self.planned(*id).is_some() && !goes_on && !wakes && state.stuck().is_empty() {
                 return Err("a saga makes no progress, but is not stuck");
@@ -369,6 +397,7 @@ impl Recover for Engine {
         };
         engine.archive = Archive::recover(stored, id_floor, next_block)?;
         engine.recorded_time = read_cell!(stored, TIME, Cell::Time(at) => at).unwrap_or_default();
+        engine.lifted_at = read_cell!(stored, LIFTED, Cell::Lifted(at) => at);
         engine.id_floor = id_floor;
         engine.next_id = engine.id_floor;
         let mut orphans = BTreeSet::new();
@@ -377,6 +406,7 @@ impl Recover for Engine {
             return Err(RecoverError::Inconsistent("the log has events of a saga, but not its state"));
         }
         engine.keys = engine.sagas().map(|saga| (Arc::clone(&saga.key), saga.id)).collect();
+        engine.link_children();
         engine.check().map_err(RecoverError::Inconsistent)?;
         Ok(engine)
     }
@@ -388,6 +418,9 @@ impl Recover for Engine {
         }
         if twin.start_hold != self.start_hold {
             return Err("the durable hold on starts differs");
+        }
+        if !twin.families.has_links_of(&self.families, |parent| self.is_open(parent)) {
+            return Err("the durable links between parents and children differ");
         }
         if twin.archive != self.archive {
             return Err("the durable archive differs");

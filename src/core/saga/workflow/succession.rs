@@ -3,13 +3,13 @@
 //! engine to *spare* calls that the election interrupted, so that they do not count towards `max_restarts`.
 //!
 //! The gateway calls these methods outside a request, so they write no records. The engine acts on them at
-//! the next request. A *single call* is the call of a step that runs at most once.
+//! the next request. A *single call* is the call of a step that runs at most once, or has one attempt.
 #![cfg_attr(not(all(feature = "raft", feature = "wire")), allow(dead_code, reason = "only a replica asks"))]
 
 use alloc::sync::Arc;
 
 use super::lanes::LaneId;
-use super::{Drain, Engine, WallTime};
+use super::{Drain, Engine, PlanStep, WallTime, Workflow};
 use crate::machine::Context;
 use crate::saga::{Action, SagaId, StepId};
 
@@ -22,11 +22,9 @@ pub(crate) type SurvivedCall = (SagaId, StepId, Action);
 
 /// Which calls the engine holds back while the leader prepares to transfer its leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Hold<'a> {
+pub(crate) enum Hold {
     Nothing,
-    /// Make no new calls in these lanes (the queues of individual steps).
-    Lanes(&'a [LaneId]),
-    /// Make no new calls of steps that run at most once. Lanes that were held before stay held.
+    /// Make no new calls of steps that run at most once.
     SingleCalls,
     NewCalls,
     /// Make no new calls, and stop waiting for the running ones. As after the time limit of a graceful stop,
@@ -37,15 +35,10 @@ pub(crate) enum Hold<'a> {
 impl Engine {
     /// Sets which calls are held back. This replaces the previous setting, and any `Command::Drain` in
     /// progress.
-    pub(crate) fn hold(&mut self, hold: Hold<'_>) {
-        match hold {
-            Hold::Lanes(lanes) => self.lanes.hold(lanes),
-            Hold::SingleCalls => {}
-            Hold::Nothing | Hold::NewCalls | Hold::AllCalls => self.lanes.hold(&[]),
-        }
+    pub(crate) fn hold(&mut self, hold: Hold) {
         self.lanes.holds_single_calls = matches!(hold, Hold::SingleCalls);
         self.drain = match hold {
-            Hold::Nothing | Hold::Lanes(_) | Hold::SingleCalls => Drain::NotRequested,
+            Hold::Nothing | Hold::SingleCalls => Drain::NotRequested,
             Hold::NewCalls => Drain::AwaitsCalls { until: None },
             Hold::AllCalls => Drain::AwaitsCalls { until: Some(WallTime(0)) },
         };
@@ -54,28 +47,16 @@ impl Engine {
     /// Whether an at-most-once step is running. A new leader could not retry it, so its outcome would remain
     /// unknown.
     pub(crate) fn runs_single_call(&self) -> bool {
-        self.lanes.running().any(|(id, step)| {
-            let action = self.sagas.get(&id).and_then(|saga| saga.state.step(step)?.running);
-            action == Some(Action::Do) && self.is_at_most_once(id, step)
+        self.single_calls().next().is_some()
+    }
+
+    /// The running calls of such steps.
+    pub(crate) fn single_calls(&self) -> impl Iterator<Item = (&Workflow, StepId)> {
+        self.lanes.running().filter_map(|(id, step)| {
+            let saga = &*self.sagas.get(&id)?.state;
+            (saga.step(step)?.running == Some(Action::Do) && self.has_single_call(id, step))
+                .then_some((saga, step))
         })
-    }
-
-    pub(crate) fn holds_lane(&self, lane: LaneId) -> bool {
-        self.lanes.is_held(lane)
-    }
-
-    pub(crate) fn runs_call_in(&self, lane: LaneId) -> bool {
-        self.lanes.runs_call_in(lane)
-    }
-
-    /// Whether a call is still running in a lane in which [`Hold::Lanes`] has stopped new calls.
-    pub(crate) fn runs_held_call(&self) -> bool {
-        self.lanes.runs_held_call()
-    }
-
-    /// Like `runs_held_call`, but only for lanes whose step runs at most once.
-    pub(crate) fn runs_held_single_call(&self) -> bool {
-        self.lanes.runs_held_single_call()
     }
 
     /// Whether the running call of `step` is the saga's first try at it. All items of a step share one lane
@@ -102,7 +83,7 @@ impl Engine {
         for (id, step, action) in core::mem::take(&mut self.survived) {
             // Never take back the restart of an at-most-once step. That count is the only thing that prevents
             // a second call.
-            let is_single = action == Action::Do && self.is_at_most_once(id, step);
+            let is_single = action == Action::Do && self.has_single_call(id, step);
             let counts = self.planned(id).is_some_and(|(saga, plan)| {
                 saga.progress.direction() == action
                     && self.config.room_for_errors(saga).is_some()
@@ -116,6 +97,10 @@ impl Engine {
             // too.
             self.copy(id, cx);
         }
+    }
+
+    fn has_single_call(&self, id: SagaId, step: StepId) -> bool {
+        self.planned(id).and_then(|(_, plan)| plan.step(step)).is_some_and(PlanStep::has_single_call)
     }
 
     pub(super) fn is_at_most_once(&self, id: SagaId, step: StepId) -> bool {
