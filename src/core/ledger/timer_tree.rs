@@ -225,7 +225,7 @@ impl<'a, T> ByName<'a, T> {
                     return;
                 }
                 TimerNode::Branch(children) => {
-                    self.later.extend(children.iter().rev().map(|child| &child.node))
+                    self.later.extend(children.iter().rev().map(|child| &child.node));
                 }
             }
         }
