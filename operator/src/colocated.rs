@@ -34,13 +34,13 @@ pub struct ColocatedRun<N: NodeOptions = NodeArgs, M: NodeOptions = NodeArgs> {
 enum SagaOptions<M: NodeOptions> {
     /// The options of the node of sagas, as for `init-sagas`.
     #[command(long_about = None)]
-    Sagas(Run<M>),
+    Sagas(Box<Run<M>>),
 }
 
 impl<N: NodeOptions, M: NodeOptions> ColocatedRun<N, M> {
     /// The options of the node of sagas.
     #[must_use]
-    pub const fn sagas(&self) -> &Run<M> {
+    pub fn sagas(&self) -> &Run<M> {
         let SagaOptions::Sagas(run) = &self.sagas;
         run
     }

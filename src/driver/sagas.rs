@@ -332,7 +332,7 @@ impl Sagas {
 
     /// Gives up a stuck step or compensation for good: see [`Remedy::GiveUp`]. [`Report::effects`] names what remains at the end.
     ///
-    /// A step that [polls](Failure::not_yet) can be given up too. Nothing is compensated then, so before the pivot use
+    /// A step that [polls](Failure::not_yet), or waits for a retry, can be given up too. Nothing is compensated then, so before the pivot use
     /// [`cancel`](Self::cancel) instead.
     ///
     /// To end a [paused](Status::Paused) or [held](Status::Held) saga without any compensation, name any of its steps.

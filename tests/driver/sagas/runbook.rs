@@ -1,3 +1,5 @@
+use std::collections::BTreeSet;
+
 use quorate::driver::sagas::{Error, Filter, Refusal, Report, Resolution, Saga, Sagas, Status, StepStatus};
 
 /// What your database, the stock, the bank and the carrier have on record for one order.
@@ -21,21 +23,33 @@ fn reconcile_all(
     for (key, input) in recent_orders {
         sagas.start_or_get(order, key, input).wait()?;
     }
-    let mut unresolved = Vec::new();
-    let mut after = None;
+    let mut listed: Vec<Report> = Vec::new();
     loop {
-        let page = sagas.list(Filter::NeedsOperator, after, 100).wait()?;
-        let Some(last) = page.last() else { return Ok(unresolved) };
-        after = Some(last.id());
-        for report in page.iter().filter(|report| report.status() == Status::Held) {
-            match look_up(report.key()).map(|found| reconcile(sagas, report, &found)) {
-                Some(Ok(())) => {}
-                // A refusal means that the findings contradict the saga, which stays held.
-                None | Some(Err(Error::Refused(_))) => unresolved.push(report.key().to_owned()),
-                Some(Err(error)) => return Err(error),
+        let page = sagas.list(Filter::NeedsOperator, listed.last().map(Report::id), 100).wait()?;
+        if page.is_empty() {
+            break;
+        }
+        listed.extend(page);
+    }
+    // Releasing a parent releases its children, so visit those first. They are listed after their parents.
+    let held = listed.iter().filter(|report| report.status() == Status::Held);
+    let (children, roots): (Vec<_>, Vec<_>) = held.partition(|report| report.parent_key().is_some());
+    let mut unresolved = Vec::new();
+    let mut waiting_parents = BTreeSet::new();
+    for report in children.into_iter().rev().chain(roots) {
+        let findings = look_up(report.key()).filter(|_| !waiting_parents.contains(report.key()));
+        match findings.map(|found| reconcile(sagas, report, &found)) {
+            // A reconciled child stays held until its parent is released.
+            Some(Ok(()) | Err(Error::Refused(Refusal::BelongsToParent))) => {}
+            // Any other refusal means that the findings contradict the saga, which stays held.
+            None | Some(Err(Error::Refused(_))) => {
+                unresolved.push(report.key().to_owned());
+                waiting_parents.extend(report.parent_key());
             }
+            Some(Err(error)) => return Err(error),
         }
     }
+    Ok(unresolved)
 }
 
 fn reconcile(sagas: &Sagas, report: &Report, found: &Findings) -> Result<(), Error> {

@@ -545,7 +545,9 @@ impl Saga {
         }
         let ends_pause = remedy == Remedy::Retry && self.status() == Status::Paused;
         self.is_paused &= !ends_pause;
-        if remedy == Remedy::GiveUp && self.steps[at].poll == Poll::Pauses && self.has_turn(at) {
+        let Step { poll, seen, .. } = &self.steps[at];
+        let is_between_calls = *poll == Poll::Pauses || seen.failures > 0 && seen.running.is_none();
+        if remedy == Remedy::GiveUp && is_between_calls && self.has_turn(at) {
             self.steps[at].seen.is_stuck = true;
         }
         let step = &mut self.steps[at];

@@ -252,7 +252,7 @@ pub enum Remedy {
     /// It will never succeed. After a compensation, the earlier steps are still compensated. After any other step, those that
     /// depend on it are skipped, and nothing is compensated. The saga ends as [`Status::GivenUp`](super::Status::GivenUp).
     ///
-    /// A step that polls, or waits after [`Returned::NotSent`], accepts this although it is not stuck. The answer to a poll that is
+    /// A step that polls, or waits for a retry, accepts this although it is not stuck. The answer to a poll that is
     /// running is ignored.
     ///
     /// A paused or held saga accepts this for any step that was not given up before. It ends at once, and nothing is compensated.

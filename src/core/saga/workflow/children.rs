@@ -229,8 +229,9 @@ impl Engine {
             || self.families.children(id).any(|(_, child)| self.is_open(child))
     }
 
-    /// The position of a call of `step` in its lane. A child's call is as old as its family, and the deadlines
-    /// of its ancestors apply to it.
+    /// The position of a call of `step` in its lane. The first call of a child's step is as old as its family.
+    /// Later ones are not, or old children that poll or fail would keep new ones from ever being called. The
+    /// deadlines of a child's ancestors apply to all its calls.
     pub(super) fn priority(&self, id: SagaId, step: StepId) -> Priority {
         let root = self.families.ancestors(id).last();
         let deadlines = self.families.ancestors(id).chain([id]).filter_map(|id| {
@@ -239,6 +240,8 @@ impl Engine {
         });
         let own = self.planned(id).zip(deadlines.min());
         let urgency = own.and_then(|((saga, plan), deadline)| saga.urgency(step, plan, deadline, self.clock));
-        Priority { rank: root.unwrap_or(self.next_id), root, urgency }
+        let is_first =
+            self.sagas.get(&id).and_then(|saga| saga.state.step(step)).is_some_and(|it| it.calls == 0);
+        Priority { rank: root.filter(|_| is_first).unwrap_or(self.next_id), root, urgency }
     }
 }

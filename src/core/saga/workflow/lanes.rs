@@ -135,7 +135,7 @@ pub(super) struct Waiting {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Priority {
     /// Lower ranks go first, and equal ones in the order of their arrival. The rank is the id of the next saga
-    /// at the time when the call is queued or, for a child, the id of its `root`.
+    /// at the time when the call is queued or, for the first call of a child's step, the id of its `root`.
     pub(super) rank: SagaId,
     pub(super) root: Option<SagaId>,
     pub(super) urgency: Option<Urgency>,

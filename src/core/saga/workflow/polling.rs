@@ -104,14 +104,15 @@ impl Engine {
         self.record(id, Event::Progress(Progress::Stuck(step)), cx);
     }
 
-    /// The step `name`, if it is pausing, or is running again after a pause.
+    /// The step `name`, if it is pausing, waits for a retry, or is running again after a pause.
     fn polling_step(&self, id: SagaId, name: &str) -> Option<StepId> {
         let (saga, plan) = self.planned(id)?;
         let step = saga.step_named(name).filter(|step| plan.work(*step).is_some_and(Work::has_function))?;
         let state = saga.step(step)?;
         let polls = match state.running {
             Some(action) => action == saga.progress.direction() && state.error.as_deref() == Some(NOT_YET),
-            None => saga.has_pause(step),
+            // After a failure, `NotSent` can repeat for ever without using up an attempt.
+            None => saga.has_pause(step) || saga.progress.failed_attempts.get(step) > 0,
         };
         let may_be_stuck = self.level >= ADAPTIVE_LEVEL
             || saga.progress.cause.is_some()

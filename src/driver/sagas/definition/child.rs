@@ -1,9 +1,8 @@
 //! The step that starts a child saga, and the registration of children with their parents.
 
-use core::any::TypeId;
 use std::sync::Arc;
 
-use super::{Defined, Function, Saga};
+use super::{Defined, DefinedStep, Function, Saga};
 use crate::config::ConfigError;
 use crate::driver::sagas::{Failure, Step, Value};
 use crate::internal::require;
@@ -28,7 +27,8 @@ impl<I: Value> Saga<I> {
     /// Behind the parent's pivot, any child is a retriable step: if it is compensated, the step is stuck. A step starts only one child, so
     /// a retry does not help then. Use [`complete`](crate::driver::sagas::Sagas::complete) or `give_up`.
     ///
-    /// [`Setup::with`](crate::driver::sagas::Setup::with) registers `child` with its parent. The child may get a new
+    /// [`Setup::with`](crate::driver::sagas::Setup::with) registers `child` with its parent. If several steps start the same
+    /// saga, pass each the same value: two definitions with one name and version are rejected. The child may get a new
     /// [version](Self::version) while parents are open. As for any saga, keep the old one registered until its sagas have ended. Raise the
     /// parent's version too if the child gains or loses its pivot, or if the type of its result changes.
     ///
@@ -96,7 +96,8 @@ impl Defined {
     }
 
     /// The `registered` definitions, and after them their children. Several parents may share a child, and the
-    /// user may have registered it too. The first definition of each name and version then applies.
+    /// user may have registered it too. Sagas find their functions by name and version, so all those must be clones
+    /// of one definition. Otherwise one child would run the functions of another.
     pub(in crate::driver::sagas) fn with_children(registered: &[Self]) -> Result<Vec<Self>, ConfigError> {
         let mut all = registered.to_vec();
         let mut visited = 0;
@@ -105,9 +106,10 @@ impl Defined {
                 let Self { name, version, .. } = child;
                 match all.iter().find(|other| other.name == *name && other.version == *version) {
                     Some(other) => require!(
-                        other.shape().eq(child.shape()) && other.input == child.input,
+                        other.is_clone_of(child),
                         "plans",
-                        "has two different sagas {name:?} {version}, one as a child of {:?}: give one another version",
+                        "has two different sagas {name:?} {version}, one as a child of {:?}: define the saga once and \
+                         share that value, or give one another name or version",
                         parent.name
                     ),
                     None => all.push(child.clone()),
@@ -118,10 +120,34 @@ impl Defined {
         Ok(all)
     }
 
-    /// What a parent relies on in each step.
-    fn shape(&self) -> impl Iterator<Item = (&str, Kind, bool, TypeId)> {
-        self.steps
-            .iter()
-            .map(|step| (&*step.plan.name, step.plan.kind, step.plan.items.is_some(), step.result))
+    fn is_clone_of(&self, other: &Self) -> bool {
+        (self.input, self.deadline, self.steps.len()) == (other.input, other.deadline, other.steps.len())
+            && self.steps.iter().zip(&other.steps).all(|(ours, theirs)| ours.is_clone_of(theirs))
+    }
+}
+
+impl DefinedStep {
+    /// Closures cannot be compared, and two from the same source line may have captured different values. So we
+    /// compare their addresses.
+    fn is_clone_of(&self, other: &Self) -> bool {
+        let addresses = |step: &Self| {
+            let count_items = step.count_items.as_ref().map(|count| Arc::as_ptr(count).addr());
+            [
+                step.forward.as_ref().map(Function::address),
+                step.undo.as_ref().map(Function::address),
+                count_items,
+            ]
+        };
+        self.plan == other.plan && self.result == other.result && addresses(self) == addresses(other)
+    }
+}
+
+impl Function {
+    fn address(&self) -> usize {
+        match self {
+            Self::Blocking(function) => Arc::as_ptr(function).addr(),
+            #[cfg(feature = "driver-tokio")]
+            Self::Async(function) => Arc::as_ptr(function).addr(),
+        }
     }
 }

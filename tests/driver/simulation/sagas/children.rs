@@ -9,7 +9,7 @@ use quorate::testing::simulation::{Sim, Simulation};
 
 use super::fixture::{HOUR, Log, done, eventually, needs_operator, ok, outcome, refusal, stop, undone};
 use super::replicated::{DIRECTORIES, create_stores, replica};
-use super::{DIRECTORY, SECOND, once};
+use super::{DIRECTORY, SECOND, crash, once};
 use crate::queueing::Workers;
 
 pub(super) type Trip = Vec<String>;
@@ -230,11 +230,41 @@ fn a_result_that_does_not_fit_leaves_the_parent_stuck() {
 #[test]
 fn two_different_children_need_two_versions() {
     once(|sim| {
-        let stay = stay(sim, &Log::default());
-        let setup = Setup::new().with(&trip(&stay)).with(&stay.sleep("rest", HOUR));
-        let error = setup.open(DIRECTORY).unwrap_err().to_string();
-        assert!(error.contains("two different sagas \"stay\""), "{error}");
+        let [stay, with_other_log] = [(); 2].map(|()| stay(sim, &Log::default()));
+        let with = |other: &Saga<String>| Setup::new().with(&trip(&stay)).with(other).open(DIRECTORY);
+        for other in [stay.clone().sleep("rest", HOUR), stay.clone().deadline(HOUR), with_other_log] {
+            let error = with(&other).unwrap_err().to_string();
+            assert!(error.contains("two different sagas \"stay\""), "{error}");
+        }
+        stop(with(&stay.clone()).unwrap());
     });
+}
+
+#[test]
+fn children_that_poll_or_fail_starve_no_new_child() {
+    for fails in [false, true] {
+        Simulation::new(0..1).default_limits().repeat_first(0).run(async move |sim| {
+            let book = move |step: Step<bool>| {
+                sim.block_on(sim.sleep(SECOND));
+                match (step.input, fails) {
+                    (true, _) => Ok(()),
+                    (false, true) => Err("timeout".into()),
+                    (false, false) => Err(Failure::not_yet(5 * SECOND)),
+                }
+            };
+            let stay = Saga::new("stay").blocking_step("book", book, undone).concurrency(1);
+            let trip = Saga::<bool>::new("trip").child("stay", &stay, |step| Ok(step.input));
+            let sagas = Setup::new().with(&trip).open(DIRECTORY).unwrap();
+            for number in 0..40 {
+                ok(sagas.start(&trip, &format!("old-{number}"), &false));
+            }
+            pass(sim, 20 * SECOND);
+            ok(sagas.start(&trip, "new", &true));
+            pass(sim, 2 * MINUTE);
+            assert_eq!(ok(sagas.get("new")).status(), Status::Completed);
+            crash(sagas);
+        });
+    }
 }
 
 #[test]

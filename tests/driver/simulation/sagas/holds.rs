@@ -60,7 +60,7 @@ fn no_key_expires_during_the_hold_or_just_after_it() {
     once(|sim| {
         let order = Saga::new("order").blocking_pivot("charge", done);
         let sagas = recovered(&order, |sagas| {
-            ["a", "b", "c"].into_iter().for_each(|key| _ = ok(sagas.run(&order, key, &())))
+            ["a", "b", "c"].into_iter().for_each(|key| _ = ok(sagas.run(&order, key, &())));
         });
         let keys = |sagas: &Sagas| ok(sagas.list(Filter::All, None, 9)).len();
         pass(sim, 20 * SECOND);

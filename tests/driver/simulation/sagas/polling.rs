@@ -236,3 +236,18 @@ fn an_operator_gives_up_a_pivot_that_polls() {
         assert_eq!(sagas.statistics().running_calls, Some(0));
     });
 }
+
+#[test]
+fn an_operator_gives_up_a_pivot_behind_an_open_breaker() {
+    once(|sim| {
+        let charge = |step: Step<()>| -> Result<(), Failure> {
+            Err(if step.call_number() <= 1 { "no connection".into() } else { Failure::not_sent("open") })
+        };
+        let saga = Saga::new("s").blocking_pivot("charge", charge);
+        let sagas = Setup::new().with(&saga).open(DIRECTORY).unwrap();
+        ok(sagas.start(&saga, "order", &()));
+        assert!(calls_after(sim, 60 * SECOND, &sagas, "order") > 2);
+        let report = ok(sagas.give_up("order", "charge"));
+        assert_eq!((report.status(), report.effects()), (Status::GivenUp, vec!["charge"]));
+    });
+}
