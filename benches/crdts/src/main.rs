@@ -216,7 +216,9 @@ fn their_counter_join() -> f64 {
         operation
     };
     let mut operations = Vec::from_iter((0..OPERATIONS).map(increment)).into_iter();
-    time(OPERATIONS, |_| operations.next().into_iter().for_each(|operation| black_box(&mut counter).apply(operation)))
+    time(OPERATIONS, |_| {
+        operations.next().into_iter().for_each(|operation| black_box(&mut counter).apply(operation))
+    })
 }
 
 fn main() {
