@@ -62,7 +62,7 @@
 //! | part | default |
 //! |---|---|
 //! | policy | only a bulkhead: 1,024 calls run, and 1,024 wait |
-//! | breaker | opens for 60 s when half of the last 100 calls failed; then admits 10 probes; reopens when 5 have failed, and closes when 6 have succeeded |
+//! | breaker | opens for 0.75 to 1.25 s when half of the last 100 calls failed; then admits 10 probes; closes when 6 have succeeded, and reopens for twice as long, up to 60 s, when 5 have failed |
 //! | lease | the timeout of the attempt plus 1 s, and at least 60 s |
 //! | retries | 2, with backoff and jitter, within 30 s; not idempotent; no hedging. In a file, `failed = false` disables the retries of that class |
 //! | IPv6 prefix | 64 bits; 1 to 128 |

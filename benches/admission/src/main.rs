@@ -43,8 +43,6 @@ fn alone(open_for: Duration) -> SharedBreaker {
     let mut config = breaker::UntrackedConfig::default();
     (config.window, config.min_calls, config.probes, config.probes_in_flight) = (10, 10, 2, 2);
     (config.open_for, config.probe_lease) = (Delay::exactly(open_for), 3 * open_for);
-    // The scenarios cancel calls by dropping them.
-    config.dropped_is_failure = false;
     SharedBreaker::new("", config).unwrap()
 }
 

@@ -63,10 +63,9 @@ fn breakers() -> [Breaker; 5] {
                 permit.finish(Class::of(&work.await).outcome());
             }
         }),
-        Breaker::new(
-            crate::alone(OPEN_FOR),
-            |breaker, work| async move { breaker.call(Class::of, work).await },
-        ),
+        Breaker::new(crate::alone(OPEN_FOR), |breaker, work| async move {
+            breaker.call(std::future::pending::<()>(), Class::of, work).await
+        }),
         Breaker::new(crate::failsafe(OPEN_FOR), |breaker, work| async move {
             if breaker.is_call_permitted() {
                 work.await.map_or_else(|()| breaker.on_error(), |()| breaker.on_success());

@@ -104,7 +104,7 @@ table!(Health {
 
 table!(Breaker {
     failures: Count<65_536> = Count(20),
-    open_for: Period = seconds(5),
+    open_for: Option<Period> = None,
 });
 
 #[derive(Clone, PartialEq, Deserialize, Serialize)]

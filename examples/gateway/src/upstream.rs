@@ -165,7 +165,9 @@ impl Upstream {
 
         let max_calls = config.max_requests.0;
         let mut breaker = breaker::Config::consecutive(config.breaker.failures.0);
-        breaker.open_for = Delay::exactly(config.breaker.open_for.0);
+        if let Some(open_for) = &config.breaker.open_for {
+            breaker.open_for = Delay::exactly(open_for.0);
+        }
         (breaker.probes, breaker.probes_in_flight) = (1, 1);
         (breaker.lease, breaker.max_in_flight) = (NEVER, max_calls);
         let base =

@@ -9,12 +9,13 @@ use core::task::{Context, Poll};
 use core::time::Duration;
 use core::{fmt, mem};
 use std::io;
+use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::{Permit, Retry, Rng, SharedBreaker, SharedPolicy};
+use super::{Mutex, Permit, Retry, Rng, SharedBreaker, SharedPolicy, lock};
 use crate::driver::runtime::monitor::block_on;
-use crate::driver::runtime::{Runtime, timing_out};
+use crate::driver::runtime::{Runtime, either, timing_out};
 use crate::internal::resilience::{count_refusal, report_outage, set_alternative};
 use crate::resilience::policy::Refusal;
 use crate::resilience::retry::{Attempt, Call, Class, Config, End, Next, Report};
@@ -112,8 +113,9 @@ impl SharedPolicy {
     /// regards as a failure. Dropping the future cancels all attempts. An attempt that panics counts as a failure.
     ///
     /// An attempt that exceeds [`Config::attempt_timeout`] counts as a failure of the service. An attempt that the deadline
-    /// ends counts so only if there is no such timeout. Set one if deadlines come from outside: otherwise, one impatient
-    /// caller can open the breaker for all.
+    /// ends counts so only if there is no such timeout, and the service [usually answers](crate::resilience::policy::Shedder::is_too_short)
+    /// within that deadline. An attempt that you drop counts so only if it is [overdue](crate::resilience::policy::Shedder::is_overdue)
+    /// and the service has answered no other call meanwhile.
     ///
     /// Under overload, a call that has waited too long to succeed is [shed](crate::resilience::policy::Shedder), and a
     /// timeout that the wait explains is no failure. Both need the true deadline in [`Config::timeout`].
@@ -139,7 +141,7 @@ impl SharedPolicy {
             classify,
             |_| Circumstances::default(),
             || false,
-            |left, _| attempt(left),
+            |left, _| (attempt(left), None),
         )
         .await
     }
@@ -161,7 +163,7 @@ impl SharedPolicy {
             classify,
             |_| Circumstances::default(),
             || false,
-            |left, _| ready(attempt(left)),
+            |left, _| (ready(attempt(left)), None),
         ))
     }
 
@@ -198,7 +200,7 @@ impl SharedPolicy {
         classify: impl Fn(&Result<T, E>) -> Class,
         explain: impl Fn(Option<&Result<T, E>>) -> Circumstances,
         has_alternative: impl Fn() -> bool,
-        mut attempt: impl FnMut(Duration, &mut Call) -> F,
+        mut attempt: impl FnMut(Duration, &mut Call) -> (F, Option<Unsent>),
     ) -> Result<T, CallError<E>> {
         let (mut call, mut in_flight, mut last) = (Call::new(config), InFlight::new(), None);
         let (limit, mut waited) = (config.attempt_timeout.unwrap_or(Duration::MAX), Duration::ZERO);
@@ -224,14 +226,16 @@ impl SharedPolicy {
                     let now = self.now();
                     waited += now.since(asked);
                     match (admitted, call.left(now)) {
-                        (Ok(permit), left) if !left.is_zero() => {
+                        (Ok(mut permit), left) if !left.is_zero() => {
                             // Drop the previous result first. It may hold a pooled connection that this
                             // attempt needs.
                             last = None;
-                            let running = Running { permit, began: now, given: left.min(limit), full };
-                            running.permit.allow(running.given);
-                            let future = within(runtime, limit, attempt(running.given, &mut call));
-                            in_flight.push((Box::pin(future), running));
+                            let given = left.min(limit);
+                            permit.allow(given);
+                            permit.awaits_result = true;
+                            let (future, unsent) = attempt(given, &mut call);
+                            let running = Running { permit, began: now, given, full, unsent };
+                            in_flight.push((Box::pin(within(runtime, limit, future)), running));
                             call.report(Report::Admitted, now, jitter);
                         }
                         (refused, _) => {
@@ -290,6 +294,7 @@ impl SharedPolicy {
             outcome => outcome,
         };
         let mut permit = running.permit;
+        permit.awaits_result = false;
         permit.is_overloaded = class.is_none() && outcome == Outcome::Failed;
         permit.is_permanent = class == Some(Class::Permanent);
         let outcome = match (class, outage_pause) {
@@ -311,18 +316,28 @@ impl SharedPolicy {
     }
 
     /// The outcome that the breaker should record for an attempt that has just finished with `class`. Running
-    /// out of time is not held against the service if queueing explains it, or if the caller's deadline was
-    /// shorter than `attempt_timeout`.
+    /// out of time is not held against the service if waiting explains it, or if the caller's deadline was
+    /// too short.
     fn outcome(&self, running: &Running, class: Class, config: &Config) -> Outcome {
         let Running { began, given, full, .. } = *running;
         let took = self.now().since(began);
-        let outcome = self.judge(class.outcome(), took, given, full);
         let nearly = |time: Duration| time - time / 16;
-        let is_impatient = config.attempt_timeout.is_some_and(|limit| full < nearly(limit));
-        match class {
-            Class::Failed | Class::NotSent if is_impatient && took >= nearly(given) => Outcome::Cancelled,
-            _ => outcome,
+        let ran_out = matches!(class, Class::Failed | Class::NotSent) && took >= nearly(given);
+        // The time before the request was sent is not the service's. But behind a limit on concurrent calls,
+        // a service that hangs makes nearly every request wait, and then the breaker must still open.
+        let unsent = running.unsent.as_ref().map_or(Duration::ZERO, |unsent| took.min(*lock(unsent)));
+        let unsent = if ran_out && self.hangs_since(began) { Duration::ZERO } else { unsent };
+        let outcome = self.judge(class.outcome(), took - unsent, given.saturating_sub(unsent), full);
+        if !ran_out {
+            return outcome;
         }
+        if config.attempt_timeout.map_or_else(|| self.is_too_short(full), |limit| full < nearly(limit)) {
+            return Outcome::Cancelled;
+        }
+        if outcome == Outcome::Failed {
+            self.count_timeout();
+        }
+        outcome
     }
 }
 
@@ -343,25 +358,27 @@ impl SharedBreaker {
         result.map_err(CallError::Failed)
     }
 
-    /// Awaits `call` on any runtime, if the breaker admits it. A timeout around this future drops the
-    /// [permit](super::BreakerPermit), which by default counts as a failure. So does a caller that leaves: `call_within`
-    /// (feature `tokio`) distinguishes the two.
+    /// Awaits `call` on any runtime, if the breaker admits it. `timeout` is a timer of that runtime, such as
+    /// `smol::Timer::after(limit)`. If it completes first, the call has failed. Dropping this future counts as nothing, so
+    /// the clients of a server cannot open its breaker by disconnecting.
     ///
     /// # Errors
-    /// [`CallError`], but never [`CallError::TimedOut`].
+    /// [`CallError`].
     pub async fn call<T, E>(
         &self,
+        timeout: impl Future,
         classify: impl FnOnce(&Result<T, E>) -> Class,
         call: impl Future<Output = Result<T, E>>,
     ) -> Result<T, CallError<E>> {
-        let permit = self.try_acquire().map_err(|refusal| CallError::Refused(Refusal::Breaker(refusal)))?;
-        let result = call.await;
-        permit.finish(classify(&result).availability());
-        result.map_err(CallError::Failed)
+        let timed_out = async {
+            timeout.await;
+            None
+        };
+        // We cannot tell how long the timer is, so a probe keeps the lease that is configured.
+        self.guard(Duration::ZERO, classify, either(async { Some(call.await) }, timed_out)).await
     }
 
-    /// Awaits `call` for at most `timeout`, if the breaker admits it. The timeout counts as a failure. Dropping this future counts
-    /// as nothing, so the clients of a server cannot open its breaker by disconnecting.
+    /// Like [`call`](Self::call), with a timer of tokio.
     ///
     /// # Errors
     /// [`CallError`].
@@ -375,10 +392,20 @@ impl SharedBreaker {
         classify: impl FnOnce(&Result<T, E>) -> Class,
         call: impl Future<Output = Result<T, E>>,
     ) -> Result<T, CallError<E>> {
+        self.guard(timeout, classify, async { Runtime::current_tokio().timeout(timeout, call).await }).await
+    }
+
+    /// Awaits `call` under a permit. `call` returns `None` if it has timed out.
+    async fn guard<T, E>(
+        &self,
+        timeout: Duration,
+        classify: impl FnOnce(&Result<T, E>) -> Class,
+        call: impl Future<Output = Option<Result<T, E>>>,
+    ) -> Result<T, CallError<E>> {
         let mut permit =
             self.try_acquire().map_err(|refusal| CallError::Refused(Refusal::Breaker(refusal)))?;
         permit.allow(timeout);
-        let Some(result) = Runtime::current_tokio().timeout(timeout, call).await else {
+        let Some(result) = call.await else {
             permit.finish(Outcome::Failed);
             return Err(CallError::TimedOut);
         };
@@ -435,7 +462,12 @@ struct Running {
     given: Duration,
     /// What `given` would have been if the call had not spent time waiting for permits.
     full: Duration,
+    unsent: Option<Unsent>,
 }
+
+/// How long an attempt has waited for the service inside a tower layer to be ready, which happens before the
+/// request is sent. It is `Duration::MAX` while the attempt is still waiting.
+pub(super) type Unsent = Arc<Mutex<Duration>>;
 
 /// The attempts of a call that are in flight. The future comes first in the tuple, so it is dropped before
 /// its permit. The concurrency limit therefore holds even while a call is being cancelled.

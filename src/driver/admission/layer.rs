@@ -9,8 +9,8 @@ use core::time::Duration;
 use tower_layer::Layer;
 use tower_service::Service;
 
-use super::call::Circumstances;
-use super::{CallError, Fallback, SharedPolicy};
+use super::call::{Circumstances, Unsent};
+use super::{CallError, Fallback, Moment, SharedPolicy, lock};
 #[cfg(feature = "routing")]
 use crate::driver::routing::Tried;
 use crate::driver::runtime::Runtime;
@@ -64,7 +64,7 @@ pub trait CallRules<Request, Response, Error> {
 
     /// Whether an [overloaded](Class::Overloaded) result means that the server is unavailable for everybody. The breaker counts
     /// such a result as a failure, and ignores any other overloaded result. It opens for at most the `retry_after`, unless that is
-    /// zero. A restart of two seconds thus does not stop the calls for a minute.
+    /// zero.
     ///
     /// Any call is repeated after an overloaded result. If the request may have taken effect, classify the result as
     /// [failed](Class::Failed), and implement [`outage_pause`](Self::outage_pause).
@@ -116,6 +116,10 @@ impl<S, R: Clone> Layer<S> for PolicyLayer<R> {
 ///
 /// It is always ready: the policy queues or refuses requests, so an idle clone holds no permit. Each attempt waits for a
 /// clone of the inner service to be ready, and holds its permit until the inner service has responded.
+///
+/// The wait for readiness does not count against the service, so a limit of tower inside this layer opens no breaker. It does
+/// count once a request that was sent has timed out and no answer has followed. An inner service that is never ready therefore
+/// makes calls time out without opening the breaker: give a connector a timeout of its own.
 #[derive(Clone, Debug)]
 pub struct PolicyService<S, R = ()> {
     layer: PolicyLayer<R>,
@@ -158,15 +162,18 @@ where
                     forbid_retries(call);
                     original.take()
                 });
-                let (mut inner, began) = (inner.clone(), super::Moment::now());
-                async move {
+                let (mut inner, began) = (inner.clone(), Moment::now());
+                let unsent = Unsent::default();
+                let waited = unsent.clone();
+                let future = async move {
                     // This cannot be `None`: the attempt that takes `original` calls `forbid_retries`, so no
                     // attempt comes after it.
                     let Some(mut request) = request else { return pending().await };
-                    poll_fn(|cx| inner.poll_ready(cx)).await?;
+                    wait_until_ready(&mut inner, began, &waited).await?;
                     rules.set_time_left(&mut request, Duration::saturating_sub(left, began.elapsed()));
                     inner.call(request).await
-                }
+                };
+                (future, Some(unsent))
             };
             let runtime = Runtime::current_tokio();
             let explain = |result: Option<&_>| Circumstances {
@@ -197,6 +204,23 @@ where
             }
         })
     }
+}
+
+/// Waits until `service` is ready, and keeps `unsent` up to date for an attempt that `began` at that moment.
+fn wait_until_ready<S: Service<Request>, Request>(
+    service: &mut S,
+    began: Moment,
+    unsent: &Unsent,
+) -> impl Future<Output = Result<(), S::Error>> {
+    let mut has_waited = false;
+    poll_fn(move |cx| {
+        let readiness = service.poll_ready(cx);
+        has_waited |= readiness.is_pending();
+        if has_waited {
+            *lock(unsent) = if readiness.is_pending() { Duration::MAX } else { began.elapsed() };
+        }
+        readiness
+    })
 }
 
 /// An uninhabited stand-in for `routing::Tried`, so that `call` compiles without the `routing` feature. An

@@ -53,6 +53,16 @@ struct Deadlines {
     /// queueing. Calls that are not listed, such as those from `acquire`, have no deadline and are never
     /// shed.
     full_times: BTreeMap<Token, Duration>,
+    /// When the service last answered an attempt.
+    last_answer: Option<Time>,
+    /// Whether the breaker has counted a timeout since `last_answer`.
+    has_timed_out: bool,
+}
+
+impl Deadlines {
+    fn is_silent_since(&self, time: Time) -> bool {
+        self.last_answer.is_none_or(|answer| answer < time)
+    }
 }
 
 #[derive(Debug)]
@@ -103,6 +113,8 @@ pub struct Permit {
     waits_until: Option<Time>,
     /// When the call started. `None` while it is queued, or if it was rejected.
     began: Option<Time>,
+    /// Whether this is an attempt of a `call` method that has no result yet.
+    pub(super) awaits_result: bool,
     /// Whether the call timed out, or the service declined it.
     pub(super) is_overloaded: bool,
     /// Whether the result is a permanent error. Its latency may be far from that of a success, so an adaptive limit ignores it.
@@ -263,6 +275,7 @@ impl SharedPolicy {
                     outcome: Outcome::Cancelled,
                     waits_until,
                     began: waits_until.is_none().then_some(step.now),
+                    awaits_result: false,
                     is_overloaded: false,
                     is_permanent: false,
                     outage: None,
@@ -284,7 +297,36 @@ impl SharedPolicy {
     /// See [`Shedder::judge`].
     pub(super) fn judge(&self, outcome: Outcome, took: Duration, given: Duration, full: Duration) -> Outcome {
         let (.., deadlines) = &mut *lock(&self.0.state);
+        if matches!(outcome, Outcome::Succeeded | Outcome::Ignored) {
+            deadlines.last_answer = Some(self.now());
+            deadlines.has_timed_out = false;
+        }
         deadlines.shedder.judge(outcome, took, given, full)
+    }
+
+    /// See [`Shedder::is_too_short`].
+    pub(super) fn is_too_short(&self, time: Duration) -> bool {
+        let (.., deadlines) = &*lock(&self.0.state);
+        deadlines.shedder.is_too_short(time)
+    }
+
+    /// Notes that a timeout counts against the service.
+    pub(super) fn count_timeout(&self) {
+        let (.., deadlines) = &mut *lock(&self.0.state);
+        deadlines.has_timed_out = true;
+    }
+
+    /// Whether the service has answered nothing since `time`, and an attempt has timed out since its last answer.
+    pub(super) fn hangs_since(&self, time: Time) -> bool {
+        let (.., deadlines) = &*lock(&self.0.state);
+        deadlines.has_timed_out && deadlines.is_silent_since(time)
+    }
+
+    /// Whether an attempt that `began` at that time, and that its caller abandons now, counts as timed out. See
+    /// [`Shedder::is_overdue`].
+    fn is_overdue(&self, began: Time) -> bool {
+        let (.., deadlines) = &*lock(&self.0.state);
+        deadlines.is_silent_since(began) && deadlines.shedder.is_overdue(self.now().since(began))
     }
 
     pub(super) fn now(&self) -> Time {
@@ -415,7 +457,9 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        if self.outcome == Outcome::Cancelled && self.began.is_some() && std::thread::panicking() {
+        if let (Outcome::Cancelled, Some(began)) = (self.outcome, self.began)
+            && (std::thread::panicking() || (self.awaits_result && self.policy.is_overdue(began)))
+        {
             self.outcome = Outcome::Failed;
         }
         let finish = Request::Finish { token: self.token.clone(), outcome: self.outcome };

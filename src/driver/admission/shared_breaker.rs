@@ -45,7 +45,7 @@ const BACKOFF_SPINS: u32 = 32;
 /// A circuit breaker alone, for many threads and tasks. Clones refer to the same breaker.
 ///
 /// While it is closed, it admits a call with one atomic read. It does not track such a call, so there is no lease and no
-/// limit on calls in flight: **a call that hangs counts only when it ends or is dropped**. See [`UntrackedConfig`].
+/// limit on calls in flight: a call that hangs counts only when its timeout ends it. See [`UntrackedConfig`].
 /// Probes are tracked, and their limit is exact. Its metrics and events are those of a policy, but only for transitions.
 ///
 /// ```
@@ -68,8 +68,6 @@ struct Shared {
     /// The breaker is known to be open until this [`Time`], so `admit` can reject calls without the lock. The
     /// first rejected call sets it. Only `set_mode` can cut the open time short, and it resets this to 0.
     open_until: AtomicU64,
-    /// The outcome to record for a permit that is dropped without `finish`.
-    dropped: Outcome,
     origin: Moment,
     locked: Mutex<Locked>,
     transitions: Transitions,
@@ -88,7 +86,7 @@ struct Locked {
 type Changes = SmallVec<[Change; 2]>;
 
 /// The guard of one call through a [`SharedBreaker`]. If it is dropped without [`finish`](Self::finish), the call has
-/// [failed](UntrackedConfig::dropped_is_failure).
+/// failed, unless it has [its own timeout](Self::allow).
 #[derive(Debug)]
 #[must_use = "dropping a permit ends its call"]
 pub struct BreakerPermit<'a> {
@@ -115,7 +113,6 @@ impl SharedBreaker {
         Ok(Self(Arc::new(Shared {
             word: AtomicU64::new(locked.next_word()),
             open_until: AtomicU64::new(0),
-            dropped: if config.dropped_is_failure { Outcome::Failed } else { Outcome::Cancelled },
             origin: Moment::now(),
             locked: Mutex::new(locked),
             transitions: Transitions::new(),
@@ -134,7 +131,7 @@ impl SharedBreaker {
             0 => shared.admit()?,
             _ => Admission::Closed(word & !(COUNTS | ROOM)),
         };
-        Ok(BreakerPermit { shared, admission, outcome: shared.dropped })
+        Ok(BreakerPermit { shared, admission, outcome: Outcome::Failed })
     }
 
     /// The current state.
@@ -187,7 +184,7 @@ impl Drop for BreakerPermit<'_> {
     #[inline]
     fn drop(&mut self) {
         if self.outcome == Outcome::Cancelled && std::thread::panicking() {
-            self.outcome = self.shared.dropped;
+            self.outcome = Outcome::Failed;
         }
         match (&self.admission, self.outcome) {
             (&Admission::Closed(began), Outcome::Succeeded) => self.shared.count_success(began),

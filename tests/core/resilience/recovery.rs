@@ -5,7 +5,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 use quorate::resilience::breaker::{Breaker, Change, Config, SlowCalls, State};
 use quorate::resilience::{Outcome, Ratio};
-use quorate::time::Time;
+use quorate::time::{Delay, Time};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -18,11 +18,18 @@ fn call(breaker: &mut Breaker, outcome: Outcome, pause: Option<Duration>, now: T
     breaker.finish(token, outcome, now, |_| 0).unwrap()
 }
 
+/// A breaker that opens after these consecutive failures, for exactly a minute.
+fn for_a_minute(failures: u32) -> Config {
+    let mut config = Config::consecutive(failures);
+    config.open_for = Delay::exactly(MINUTE);
+    config
+}
+
 #[test]
 fn a_round_closes_once_it_cannot_fail() {
     let slow = SlowCalls { after: SECOND, threshold: Ratio::new(1, 5).unwrap() };
     for (slow, successes) in [(None, 6), (Some(slow), 9)] {
-        let mut config = Config::consecutive(1);
+        let mut config = for_a_minute(1);
         config.slow = slow;
         let mut breaker = Breaker::new(config).unwrap();
         call(&mut breaker, Outcome::Failed, None, Time::ZERO);
@@ -52,7 +59,7 @@ fn a_stored_round_that_is_decided_decodes_and_closes() {
 
 #[test]
 fn an_announced_outage_limits_only_its_own_rounds() {
-    let mut config = Config::consecutive(1);
+    let mut config = for_a_minute(1);
     config.probes = 1;
     config.max_open_for = Some(60 * MINUTE);
     let mut breaker = Breaker::new(config).unwrap();
@@ -68,7 +75,7 @@ fn an_announced_outage_limits_only_its_own_rounds() {
 
 #[test]
 fn a_pause_leaves_a_window_that_is_full_of_successes() {
-    let mut breaker = Breaker::new(Config::consecutive(1)).unwrap();
+    let mut breaker = Breaker::new(for_a_minute(1)).unwrap();
     call(&mut breaker, Outcome::Succeeded, None, Time::ZERO);
     call(&mut breaker, Outcome::Ignored, Some(SECOND), Time::ZERO);
     call(&mut breaker, Outcome::Succeeded, None, Time::ZERO);
@@ -81,7 +88,7 @@ proptest! {
         window in 1..8_usize,
         calls in prop::collection::vec((prop::bool::weighted(0.3), prop::option::weighted(0.3, 1..90_u32)), 0..60),
     ) {
-        let mut config = Config::consecutive(window.try_into().unwrap());
+        let mut config = for_a_minute(window.try_into().unwrap());
         config.threshold = Ratio::HALF;
         let mut breaker = Breaker::new(config).unwrap();
         let mut pauses = Vec::new();

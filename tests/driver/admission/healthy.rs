@@ -7,7 +7,7 @@ use quorate::driver::admission::{CallError, SharedBreaker, SharedPolicy};
 use quorate::resilience::breaker::{self, Breaker, SlowCalls, State, UntrackedConfig};
 use quorate::resilience::retry::{self, Class};
 use quorate::resilience::{Ratio, adaptive, policy};
-use quorate::time::Time;
+use quorate::time::{Delay, Time};
 use tokio::time::{sleep, timeout};
 
 use super::ms;
@@ -50,6 +50,7 @@ fn an_explicit_lease_or_slow_rate_keeps_its_meaning() {
     run(async {
         let [default, mut leased, mut slow] = [breaker::Config::consecutive(1); 3];
         leased.lease = 60 * SECOND;
+        leased.open_for = Delay::exactly(60 * SECOND);
         slow.slow = Some(SlowCalls { after: 60 * SECOND, threshold: Ratio::ALL });
         for (config, state) in [(default, State::Closed), (leased, State::Open), (slow, State::Open)] {
             let policy = guarded(toml::from_str(&toml::to_string(&config).unwrap()).unwrap());
@@ -96,7 +97,7 @@ fn permanent_errors_close_a_half_open_breaker() {
         for (class, state) in [(Class::Failed, State::HalfOpen), (Class::Permanent, State::Closed)] {
             for _ in 0..10 {
                 _ = policy.call(retry::Config::default(), |_| class, |_| ready(Err::<(), _>(()))).await;
-                _ = alone.call(|_| class, ready(Err::<(), _>(()))).await;
+                _ = alone.call(sleep(SECOND), |_| class, ready(Err::<(), _>(()))).await;
             }
             sleep(60 * SECOND).await;
             assert_eq!((policy.status().breaker, alone.state()), (Some(state), state));
@@ -130,7 +131,7 @@ fn declined_calls_open_no_breaker() {
         let alone = SharedBreaker::new("", UntrackedConfig::consecutive(1)).unwrap();
         let declined = |_: &Result<(), ()>| Class::Overloaded { retry_after: SECOND };
         _ = policy.call(retry::Config::default(), declined, |_| ready(Err(()))).await;
-        _ = alone.call(declined, ready(Err(()))).await;
+        _ = alone.call(sleep(SECOND), declined, ready(Err(()))).await;
         _ = alone.call_within(SECOND, declined, ready(Err(()))).await;
         _ = alone.call_blocking(declined, || Err(()));
         assert_eq!((policy.status().breaker, alone.state()), (Some(State::Closed), State::Closed));

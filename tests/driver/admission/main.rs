@@ -7,6 +7,8 @@
 )]
 
 #[cfg(feature = "tower")]
+mod defaults;
+#[cfg(feature = "tower")]
 #[path = "../../support/dice.rs"]
 mod dice;
 #[cfg(feature = "tower")]
@@ -35,12 +37,13 @@ mod web;
 
 use units::{ms, quota};
 
-/// A policy with a breaker that opens after 3 consecutive failures, and a queue of 8.
+/// A policy with a breaker that opens for a minute after 3 consecutive failures, and a queue of 8.
 fn shared(max_calls: u32) -> quorate::driver::admission::SharedPolicy {
     use quorate::resilience::{breaker, bulkhead, policy};
 
     let bulkhead = bulkhead::Config { max_calls, max_waiting: 8 };
-    let config =
-        policy::Config { breaker: Some(breaker::Config::consecutive(3)), bulkhead, ..Default::default() };
+    let mut breaker = breaker::Config::consecutive(3);
+    breaker.open_for = quorate::time::Delay::exactly(ms(60_000));
+    let config = policy::Config { breaker: Some(breaker), bulkhead, ..Default::default() };
     quorate::driver::admission::SharedPolicy::new("db", config).unwrap()
 }

@@ -9,21 +9,20 @@ use quorate::resilience::Outcome;
 use quorate::resilience::breaker::{self, Mode, State, UntrackedConfig};
 use quorate::resilience::retry::Class;
 use quorate::time::Delay;
-use tokio::time::{advance, timeout};
+use tokio::time::{advance, sleep, timeout};
 
 use super::ms;
 use super::tasks::run;
 
 #[test]
-fn a_hanging_call_counts_when_it_is_dropped() {
+fn a_hanging_call_counts_only_when_its_timer_ends_it() {
     run(async {
-        for (dropped_is_failure, state) in [(true, State::Open), (false, State::Closed)] {
-            let mut config = UntrackedConfig::consecutive(1);
-            config.dropped_is_failure = dropped_is_failure;
-            let breaker = SharedBreaker::new("", config).unwrap();
-            assert!(timeout(ms(10), breaker.call(Class::of, pending::<Result<(), ()>>())).await.is_err());
-            assert_eq!(breaker.state(), state);
-        }
+        let breaker = SharedBreaker::new("", UntrackedConfig::consecutive(1)).unwrap();
+        let hanging = || breaker.call(sleep(ms(20)), Class::of, pending::<Result<(), ()>>());
+        assert!(timeout(ms(10), hanging()).await.is_err());
+        assert_eq!(breaker.state(), State::Closed);
+        assert_eq!(hanging().await, Err(CallError::TimedOut));
+        assert_eq!(breaker.state(), State::Open);
     });
 }
 
@@ -35,12 +34,15 @@ fn a_hanging_probe_reopens_and_listeners_see_it() {
         let (breaker, (sender, seen)) = (SharedBreaker::new("", config).unwrap(), mpsc::channel());
         breaker.on_transition(|_| panic!("planted"));
         breaker.on_transition(move |it| sender.send(it.to).unwrap());
-        assert_eq!(breaker.call(Class::of, ready(Err::<(), _>(7))).await, Err(CallError::Failed(7)));
+        assert_eq!(
+            breaker.call(sleep(ms(1)), Class::of, ready(Err::<(), _>(7))).await,
+            Err(CallError::Failed(7))
+        );
         advance(ms(10)).await;
         let _hanging = breaker.try_acquire().unwrap();
         assert!(breaker.try_acquire().is_err());
         advance(ms(60)).await;
-        assert_eq!(breaker.call(Class::of, ready(Ok::<_, ()>(7))).await, Ok(7));
+        assert_eq!(breaker.call(sleep(ms(1)), Class::of, ready(Ok::<_, ()>(7))).await, Ok(7));
         breaker.set_mode(Mode::ForcedOpen);
         let (open, half) = (State::Open, State::HalfOpen);
         assert_eq!(Vec::from_iter(seen.try_iter()), [open, half, open, half, State::Closed, open]);
@@ -75,7 +77,9 @@ fn an_invalid_config_names_its_own_field() {
 #[test]
 fn a_new_mode_ends_the_open_time() {
     run(async {
-        let breaker = SharedBreaker::new("", UntrackedConfig::consecutive(1)).unwrap();
+        let mut config = UntrackedConfig::consecutive(1);
+        config.open_for = Delay::exactly(ms(60_000));
+        let breaker = SharedBreaker::new("", config).unwrap();
         breaker.try_acquire().unwrap().finish(Outcome::Failed);
         for left in [60_000, 59_990] {
             assert_eq!(breaker.try_acquire().err(), Some(breaker::Refusal::Open { retry_after: ms(left) }));

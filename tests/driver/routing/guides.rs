@@ -26,7 +26,7 @@ use crate::weighted;
 
 type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-const POLICY: &str = r#"{ "breaker": { "open_for": "1s", "max_open_for": "1m" } }"#;
+const POLICY: &str = r#"{ "breaker": {} }"#;
 
 fn policy_of_the_guide() -> SharedPolicy {
     assert!(include_str!("../../../docs/systems/routing.md").contains(POLICY));
@@ -123,14 +123,6 @@ impl Restart {
         checks.inspect(|checks| checks.abort());
         rejected * interval
     }
-}
-
-#[test]
-fn a_hasty_restart_opens_a_default_breaker_for_long() {
-    block_on(async {
-        let outage = HASTY.outage(&guarded(), 0).await;
-        assert!(outage > 10 * SECOND, "{outage:?}");
-    });
 }
 
 #[test]
@@ -240,7 +232,7 @@ where
 }
 
 #[test]
-fn a_limit_opens_the_breaker_only_if_it_is_below_the_policy() {
+fn a_limit_opens_no_breaker_on_either_side_of_the_policy() {
     block_on(async {
         let server = Late(Server(Ok(200)));
         let policy = guarded();
@@ -248,6 +240,6 @@ fn a_limit_opens_the_breaker_only_if_it_is_below_the_policy() {
         assert_eq!(policy.status().breaker, Some(State::Closed));
 
         assert!(failures_of_a_batch(layer(&policy).layer(Limit::new(server))).await > 0);
-        assert_eq!(policy.status().breaker, Some(State::Open));
+        assert_eq!(policy.status().breaker, Some(State::Closed));
     });
 }

@@ -308,7 +308,8 @@ fn an_outage_opens_the_breaker_whatever_its_pause() {
         let mut rules = within(SECOND);
         rules.max_retries = 0;
         for (header, seconds) in [("0", 60), ("Sun, 06 Nov 1994 08:49:37 GMT", 60), ("soon", 60), ("5", 5)] {
-            let [layered, plain] = [guarded(), guarded()];
+            let config = serde_json::from_str(r#"{ "breaker": { "open_for": "1m" } }"#).unwrap();
+            let [layered, plain] = [(); 2].map(|()| SharedPolicy::new("", config).unwrap());
             let mut server = Unavailable(header);
             let mut client = PolicyLayer::new(layered.clone(), HttpRules::new(rules)).layer(server.clone());
             let class = |result: &Result<Response<()>, Infallible>| {

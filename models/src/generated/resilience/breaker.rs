@@ -50,7 +50,7 @@ fn compare_operations(dice: &mut Dice, run: &mut Run) {
         config.max_age = None;
         config.slow = None;
         config.max_in_flight = config.probes_in_flight;
-        Breaker::untracked(draws::untracked(&config, Outcome::Failed))
+        Breaker::untracked(draws::untracked(&config))
     } else {
         Breaker::new(config)
     };

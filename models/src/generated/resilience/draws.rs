@@ -104,7 +104,7 @@ pub(super) fn policy(dice: &mut Dice, tick: Duration) -> (policy::Config, Policy
 }
 
 /// The options of `tracked` that a breaker without tokens has.
-pub(super) fn untracked(tracked: &Config, dropped: Outcome) -> UntrackedConfig {
+pub(super) fn untracked(tracked: &Config) -> UntrackedConfig {
     let mut config = UntrackedConfig::default();
     config.window = tracked.window;
     config.min_calls = tracked.min_calls;
@@ -115,6 +115,5 @@ pub(super) fn untracked(tracked: &Config, dropped: Outcome) -> UntrackedConfig {
     config.probes_in_flight = tracked.probes_in_flight;
     config.probe_threshold = tracked.probe_threshold;
     config.probe_lease = tracked.lease;
-    config.dropped_is_failure = dropped == Outcome::Failed;
     config
 }

@@ -15,8 +15,12 @@ pub const MAX_WINDOW: u32 = 1 << 16;
 /// The largest number of outstanding tokens: 1.5 MiB of leases.
 pub const MAX_IN_FLIGHT: u32 = 1 << 16;
 
-/// How long a default lease lasts for a call without a timeout.
+/// How long a default lease lasts for a call without a timeout, and the longest default open time.
 const MINUTE: Duration = Duration::from_secs(60);
+
+/// The default of `open_for`. It is short, so that a brief failure causes only a brief outage, and it is a
+/// range, so that breakers that opened together do not probe together.
+const FIRST_OPENING: Delay = Delay::between(Duration::from_millis(750), Duration::from_millis(1250));
 
 /// A default lease lasts this much longer than the timeout of its call, so that the caller reports the
 /// timeout before the lease expires.
@@ -24,8 +28,9 @@ const GRACE: Duration = Duration::from_secs(1);
 
 /// When a breaker opens, for how long, and when it closes again.
 ///
-/// The defaults are those of resilience4j, where it has them: a window of 100 outcomes, at least 100 calls
-/// before the threshold applies, a threshold of one half, open for 60 seconds, rounds of 10 probes.
+/// The defaults are a window of 100 outcomes, at least 100 calls before the threshold applies, a threshold of
+/// one half, and rounds of 10 probes. The breaker first opens for about a second, and each failed round
+/// doubles that time, up to a minute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(default, deny_unknown_fields))]
@@ -46,11 +51,12 @@ pub struct Config {
     pub slow: Option<SlowCalls>,
     /// How long the breaker stays open; above zero. If this is a range, each opening draws its wait from it
     /// (jitter), so that many breakers in front of one service do not all probe it at once. A service can
-    /// [announce a shorter outage](super::Breaker::limit_open_time).
+    /// [announce a shorter outage](super::Breaker::limit_open_time). Default: 0.75 to 1.25 s.
     #[cfg_attr(feature = "serde", serde(deserialize_with = "crate::time::text::delay"))]
     pub open_for: Delay,
     /// Exponential backoff: each failed half-open round doubles `open_for` up to this limit, until the breaker closes.
-    /// At least the upper end of `open_for`.
+    /// At least the upper end of `open_for`. With `None`, the default `open_for` doubles up to a minute, and any
+    /// other stays as it is.
     #[cfg_attr(feature = "serde", serde(deserialize_with = "crate::time::text::optional"))]
     pub max_open_for: Option<Duration>,
     /// The number of outcomes in a half-open round: 1 to [`MAX_WINDOW`].
@@ -108,7 +114,7 @@ impl Default for Config {
             min_calls: 100,
             threshold: Ratio::HALF,
             slow: None,
-            open_for: Delay::exactly(Duration::from_secs(60)),
+            open_for: FIRST_OPENING,
             max_open_for: None,
             probes: 10,
             probes_in_flight: 10,
@@ -146,7 +152,8 @@ impl Config {
 
     /// The backoff that gives the open time after each number of failed half-open rounds.
     pub(super) fn backoff(&self) -> Backoff {
-        Backoff { first: self.open_for, max: self.max_open_for.unwrap_or(longest(self.open_for)) }
+        let default = if self.open_for == FIRST_OPENING { MINUTE } else { longest(self.open_for) };
+        Backoff { first: self.open_for, max: self.max_open_for.unwrap_or(default) }
     }
 
     /// Validates the configuration.
@@ -212,7 +219,7 @@ mod tests {
             "max_in_flight is 65537, but must be 1 to 65536"
         );
         assert!(refused(|c| c.max_age = Some(Duration::ZERO)).starts_with("max_age is 0"));
-        assert!(refused(|c| c.max_open_for = Some(c.open_for.min / 2)).starts_with("max_open_for is 30s"));
+        assert!(refused(|c| c.max_open_for = Some(c.open_for.min / 2)).starts_with("max_open_for is 375ms"));
         let slow = refused(|c| c.slow = Some(SlowCalls { after: MINUTE * 2, threshold: Ratio::ALL }));
         assert!(slow.starts_with("slow.after is 120s"));
         assert!(refused(|c| c.open_for = Delay::exactly(Duration::ZERO)).starts_with("open_for "));

@@ -10,7 +10,7 @@ use crate::time::{Delay, Time};
 ///
 /// Such a breaker reads no clock and stores nothing to admit a call. So this type has no [`lease`](Config::lease),
 /// [`max_in_flight`](Config::max_in_flight), [`slow`](Config::slow) or [`max_age`](Config::max_age), and a file with one
-/// of these keys is refused. **A call that hangs counts only when it ends or is dropped**: give each call a timeout.
+/// of these keys is refused. A call that hangs counts only when its timeout ends it.
 /// A [policy](crate::resilience::policy) has all four settings. The defaults are those of [`Config`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -40,9 +40,6 @@ pub struct UntrackedConfig {
     /// the timeout of `SharedBreaker::call_within`.
     #[cfg_attr(feature = "serde", serde(deserialize_with = "crate::time::text::duration"))]
     pub probe_lease: Duration,
-    /// Whether a call that is dropped without an outcome has failed. Default: yes, because a timeout drops its call.
-    /// If outside callers can cancel calls, use `SharedBreaker::call_within`, which applies this setting only to a panic.
-    pub dropped_is_failure: bool,
 }
 
 impl Default for UntrackedConfig {
@@ -58,7 +55,6 @@ impl Default for UntrackedConfig {
             probes_in_flight: tracked.probes_in_flight,
             probe_threshold: tracked.probe_threshold,
             probe_lease: tracked.lease,
-            dropped_is_failure: true,
         }
     }
 }

@@ -32,8 +32,7 @@ async fn compare_shared(dice: &mut Dice) {
     let mut model = BreakerModel::new(draws::breaker(dice, tick));
     model.config.max_age = None;
     model.config.slow = None;
-    let dropped = dice.pick(&[Outcome::Failed, Outcome::Cancelled]);
-    let breaker = SharedBreaker::new("", untracked(&model.config, dropped)).unwrap();
+    let breaker = SharedBreaker::new("", untracked(&model.config)).unwrap();
     let (sender, transitions) = mpsc::channel();
     breaker.on_transition(move |it| _ = sender.send((it.from, it.to)));
     let mut held = Vec::new();
@@ -57,7 +56,7 @@ async fn compare_shared(dice: &mut Dice) {
             }
             42..82 => {
                 let Some((permit, admission, has_timeout)) = dice.take(&mut held) else { continue };
-                let outcome = end(permit, has_timeout, dice, step).unwrap_or(dropped);
+                let outcome = end(permit, has_timeout, dice, step);
                 match admission {
                     Admission::Closed { generation } if generation == model.generation => {
                         _ = model.record(outcome, now);
@@ -90,16 +89,16 @@ async fn compare_shared(dice: &mut Dice) {
     }
 }
 
-/// Ends a permit in any way. Returns its outcome, unless `dropped_is_failure` decides that.
-fn end(permit: BreakerPermit<'_>, has_timeout: bool, dice: &mut Dice, step: u32) -> Option<Outcome> {
+/// Ends a permit in any way, and returns its outcome.
+fn end(permit: BreakerPermit<'_>, has_timeout: bool, dice: &mut Dice, step: u32) -> Outcome {
     if dice.one_in(40) {
         drop_in_panic(permit);
-        return None;
+        return Outcome::Failed;
     }
     if dice.one_in(20) {
-        return has_timeout.then_some(Outcome::Cancelled);
+        return if has_timeout { Outcome::Cancelled } else { Outcome::Failed };
     }
     let outcome = draws::outcome(dice, step);
     permit.finish(outcome);
-    Some(outcome)
+    outcome
 }
