@@ -14,8 +14,8 @@
 //!    or the server restarted. The *barrier* is a dummy commit on the same connection. A standby receives the
 //!    write-ahead log (WAL) in order, so confirming the barrier also confirms everything that we could see
 //!    before it.
-//! 3. **The application's statements cannot weaken rule 1.** `session.rs` restores the settings that the rule
-//!    depends on.
+//! 3. **Neither the application's statements nor a reload of the configuration can weaken rule 1.**
+//!    `session.rs` sets what the rule depends on.
 //!
 //! Without `synchronous_standby_names` no barrier is needed, because the server fsyncs the commit or rollback
 //! of a prepared transaction before other sessions can see it.
@@ -57,7 +57,7 @@ pub(crate) async fn barrier(session: &Session) -> Result<(), Error> {
     session.set_reusable(false);
     let limit = format!("SHOW statement_timeout; SET statement_timeout = {}", session.timeout_millis);
     let [previous] = first_row(client, &limit).await?;
-    client.batch_execute(&format!("DO $$ BEGIN PERFORM {WRITE}; COMMIT; END $$")).await?;
+    session.execute_durably(&format!("DO $$ BEGIN PERFORM {WRITE}; COMMIT; END $$")).await?;
     client.batch_execute(&format!("SET statement_timeout = '{previous}'")).await?;
     session.set_reusable(true);
     Ok(())

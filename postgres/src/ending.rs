@@ -201,18 +201,17 @@ impl Branches {
 /// If an earlier attempt is still waiting for the standby, the server reports that the transaction is busy,
 /// and we return that as an error.
 pub(crate) async fn end(session: &Session, name: &str, outcome: Outcome) -> Result<bool, Error> {
-    let client = &session.client;
     let verb = if outcome == Outcome::Commit { "COMMIT" } else { "ROLLBACK" };
     let statement = format!("{verb} PREPARED {}", literal(name));
-    let mut result = client.batch_execute(&statement).await;
+    let mut result = session.execute_durably(&statement).await;
     if result.as_ref().is_err_and(|error| error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE)) {
         // Only the owner of a prepared transaction may finish it, and this one belongs to another role. For
         // example, an earlier release may have prepared it after `SET LOCAL ROLE`. Switch to that role and
         // try again, which works only if our user is a member of it.
         session.set_reusable(false);
         let assume = "SELECT set_config('role', owner, false) FROM pg_prepared_xacts WHERE gid = $1";
-        client.execute(assume, &[&name]).await?;
-        result = client.batch_execute(&statement).await;
+        session.client.execute(assume, &[&name]).await?;
+        result = session.execute_durably(&statement).await;
     }
     match result {
         Err(error) if error.code() == Some(&SqlState::UNDEFINED_OBJECT) => Ok(false),

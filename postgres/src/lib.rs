@@ -100,8 +100,8 @@ impl Options {
 /// must not block. Lost connections are replaced. A session with `synchronous_commit = off` is switched to `on`.
 ///
 /// Your statements may change their role. The role, the session's user and a lowered `synchronous_commit` are restored
-/// before the transaction ends. Any other plain `SET` reaches later calls on that connection, so use `SET LOCAL`.
-/// A deferred trigger runs after that restoration: if it changes such a setting, end with `SET CONSTRAINTS ALL IMMEDIATE`.
+/// before the transaction ends. A deferred trigger runs after that restoration: if it changes such a setting, end with
+/// `SET CONSTRAINTS ALL IMMEDIATE`. Settings, temporary tables, cursors and session locks end with their call.
 pub struct Postgres<W> {
     pool: Pool,
     apply: Arc<dyn Apply<W>>,

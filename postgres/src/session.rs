@@ -1,17 +1,17 @@
 //! One connection to the server, and how we run the application's statements in a transaction on it.
 //!
-//! **The application's statements may change settings that our commit or prepare depends on.** A plain `SET`
-//! even survives `PREPARE TRANSACTION`, and would affect the next call on the connection. So we restore these
-//! settings before we finish the transaction:
+//! **Nothing that the application's statements do to the session may reach the next call.** A plain `SET`, a
+//! session lock or a temporary table outlasts its transaction, and could send a later branch to the tables of
+//! another tenant. So we reset the session after each transaction: see [`RESET`].
+//!
+//! **Those statements may also change settings that our commit or prepare depends on.** We restore these
+//! before we finish the transaction:
 //!
 //! | setting | reason |
 //! |---|---|
 //! | `role`, `session_authorization` | the current user owns a prepared transaction, and only its owner may end it |
 //! | `synchronous_commit` | a lower level skips the wait for the standby; a higher one is retained for this transaction |
 //! | `client_min_messages` | `error` hides the warning of a cancelled wait |
-//!
-//! We restore them even if they look unchanged, because a `SET LOCAL` can mask a plain `SET` until the
-//! transaction finishes.
 //!
 //! A deferred trigger runs after that, and can change them again. `SET CONSTRAINTS ALL IMMEDIATE` would run
 //! it earlier, but breaks triggers whose own statements rely on a deferred constraint. So we use it only if
@@ -25,7 +25,7 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::time::Duration;
 
-use futures_util::future::try_join;
+use futures_util::future::{join, try_join};
 use quorate::driver::transactions::ResourceError;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio_postgres::tls::MakeTlsConnect;
@@ -35,20 +35,25 @@ use crate::Error;
 use crate::durability::is_cancelled_wait;
 use crate::server::identity;
 
-/// Overrides the two settings that could make us report a commit that is not durable:
-/// `synchronous_commit = off`, and `client_min_messages = error`, which hides the warning about a cancelled
-/// wait for the standby. Other values are left alone.
-const DURABLE: &str = "SELECT set_config(name, value, false)
-    FROM (VALUES ('synchronous_commit', 'off', 'on'), ('client_min_messages', 'error', 'warning')) AS change (name, old, value)
-    WHERE current_setting(name) = old";
+/// What `DISCARD ALL` does apart from [`RESET_USER`], except that it keeps prepared statements and their plans.
+/// `tokio_postgres` caches statements, and would fail if they were gone.
+const RESET: &str =
+    "RESET ALL; CLOSE ALL; UNLISTEN *; SELECT pg_advisory_unlock_all(); DISCARD TEMP; DISCARD SEQUENCES";
+/// Yields a statement that sets again what `SET` has changed in this session so far, because `RESET ALL` undoes
+/// it. Those are our own settings, and those of a pooler: pgbouncer passes on the client's encoding and
+/// `application_name` in this way.
+const OWN_SETTINGS: &str =
+    "SELECT 'SELECT ' || string_agg(format('set_config(%L, %L, false)', name, setting), ', ') FROM pg_settings
+    WHERE source = 'session'
+        AND name NOT IN ('transaction_isolation', 'transaction_read_only', 'transaction_deferrable')";
 /// Switches back to the user and the role that the connection started with.
 const RESET_USER: &str = "RESET SESSION AUTHORIZATION; RESET ROLE";
 /// Sets a marker with which we detect that the application's statements ran `COMMIT` themselves. A plain
 /// `SET` survives a commit but not a rollback, and we reset it before our own commit or prepare. So if it is
 /// still set after our `ROLLBACK`, the statements have committed.
 const MARK_COMMIT: &str = "SET quorate.has_committed = yes";
-/// Reads the marker that `MARK_COMMIT` sets, and clears it.
-const TAKE_MARK: &str = "SELECT current_setting('quorate.has_committed', true); RESET quorate.has_committed";
+/// Reads the marker that `MARK_COMMIT` sets.
+const READ_MARK: &str = "SELECT current_setting('quorate.has_committed', true)";
 /// An SQL expression that yields a `WHERE` condition for finding this session in `pg_stat_activity`, so that
 /// another connection can terminate it. It checks more than the process id, which another server or a later
 /// session may reuse.
@@ -77,6 +82,11 @@ pub(crate) struct Session {
     /// How long the server may let our transaction sit idle before aborting it: the shorter of the call
     /// timeout and the session's own `idle_in_transaction_session_timeout`.
     max_silence_millis: i32,
+    /// The value of `synchronous_commit` when we connected, with `off` raised to `on`, as an index into
+    /// [`LEVELS`]. We never go below it.
+    min_level: usize,
+    /// The statements that return this session to the state that `configure` left it in.
+    reset: String,
     has_cancelled_wait: Rc<Cell<bool>>,
     is_reusable: Cell<bool>,
     /// Whether we are connected to a standby. Such a session is closed after one call, because a new
@@ -115,6 +125,8 @@ impl Session {
             user: String::new(),
             timeout_millis,
             max_silence_millis: timeout_millis,
+            min_level: 0,
+            reset: String::new(),
             has_cancelled_wait,
             is_reusable: Cell::new(true),
             is_on_standby: false,
@@ -126,13 +138,20 @@ impl Session {
     pub(crate) async fn configure(mut self) -> Result<Self, Error> {
         let timeout_millis = self.timeout_millis;
         // Set `statement_timeout` unless the session already has one. Otherwise a statement could keep
-        // waiting on the server long after its caller has given up.
+        // waiting on the server long after its caller has given up. Set `client_min_messages` in any case,
+        // because `error` hides the warning about a cancelled wait for the standby.
         let settings = format!(
-            "SELECT current_user, pg_is_in_recovery(), least(nullif(setting::int, 0), {timeout_millis}), {PROCESS}
-            FROM pg_settings WHERE name = 'idle_in_transaction_session_timeout'; {DURABLE};
+            "SELECT current_user, pg_is_in_recovery(), least(nullif(setting::int, 0), {timeout_millis}), {PROCESS},
+                set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on'), false)
+            FROM pg_settings WHERE name = 'idle_in_transaction_session_timeout';
+            SET client_min_messages = warning;
             SELECT set_config('statement_timeout', '{timeout_millis}', false) WHERE current_setting('statement_timeout') = '0'"
         );
-        let [user, is_in_recovery, max_silence, process] = first_row(&self.client, &settings).await?;
+        let (row, [own_settings]) =
+            try_join(first_row(&self.client, &settings), first_row(&self.client, OWN_SETTINGS)).await?;
+        let [user, is_in_recovery, max_silence, process, level] = row;
+        self.min_level = rank(&level);
+        self.reset = format!("{RESET_USER}; {RESET}; {own_settings}");
         self.server = identity(&self.client).await?;
         self.user = user;
         self.process = process;
@@ -163,6 +182,25 @@ impl Session {
         self.is_reusable.set(is_reusable);
     }
 
+    /// Runs `statement`, which commits or rolls back something outside `in_transaction`, at a durable level.
+    ///
+    /// A reload of the server's configuration can change `synchronous_commit` between any two requests, unless
+    /// the session has set it. So we set it first, to the configured level if that is higher than ours.
+    pub(crate) async fn execute_durably(&self, statement: &str) -> Result<(), tokio_postgres::Error> {
+        let level = LEVELS[self.min_level];
+        let higher = LEVELS[self.min_level..].join(",");
+        let raise = format!(
+            "RESET synchronous_commit;
+            SELECT set_config('synchronous_commit', CASE WHEN it = ANY ('{{{higher}}}') THEN it ELSE '{level}' END, false)
+            FROM current_setting('synchronous_commit') AS it"
+        );
+        let (raised, result) =
+            join(self.client.batch_execute(&raise), self.client.batch_execute(statement)).await;
+        // If the first request has failed, the result may not be durable. The caller's retry then finds its
+        // work done, and waits for a barrier.
+        raised.and(result)
+    }
+
     /// Runs `body` in a transaction, then `query`, and then `end`, which is `COMMIT` or
     /// `PREPARE TRANSACTION`. Returns the value of `body` and the first row of `query`. Pass `""` if there is
     /// nothing to query. On any error the transaction is rolled back.
@@ -189,15 +227,18 @@ impl Session {
             // Pipeline the two requests, in this order. If the first fails, the transaction is aborted, and
             // `end` only rolls it back. `end` is sent separately so that `pg_stat_activity` shows it if the
             // session has to wait there.
-            let (row, ()) =
-                try_join(first_row(&self.client, &statements), self.client.batch_execute(end)).await?;
-            Ok((value, row))
+            let finish = try_join(first_row(&self.client, &statements), self.client.batch_execute(end));
+            // The reset follows in the same round trip. If it fails, the result of `end` still stands, so we
+            // only discard the session.
+            let (finished, reset) = join(finish, self.client.batch_execute(&self.reset)).await;
+            self.set_reusable(reset.is_ok());
+            Ok((value, finished?.0))
         };
         let result = attempt.await;
         if result.is_err() {
-            // Roll back, and also reset the settings. If `body` ran its own `COMMIT`, the rollback does not
-            // undo its `SET` statements.
-            let undo = format!("ROLLBACK; {TAKE_MARK}; {RESET_USER}; RESET synchronous_commit; {DURABLE}");
+            // A rollback releases no session lock. And if `body` ran its own `COMMIT`, it does not undo the
+            // rest either.
+            let undo = format!("ROLLBACK; {READ_MARK}; {}", self.reset);
             let undone = first_row(&self.client, &undo).await;
             // If the rollback failed, discard the session. Closing the connection rolls the transaction back
             // as well.
@@ -220,30 +261,28 @@ impl Session {
             RESET quorate.has_committed; RESET synchronous_commit; SHOW synchronous_commit";
         let messages = self.client.simple_query(check).await?;
         let [is_open, user, wanted] = values(messages.iter());
-        let [mut configured] = values(messages.iter().rev());
+        let [configured] = values(messages.iter().rev());
         if is_open != "yes" {
             return Err(Error::TransactionEnded);
         }
 
-        // Undo the two unsafe settings as `DURABLE` does, but with plain `SET` statements, to avoid planning
-        // that query for every transaction.
-        let mut restore = "SET client_min_messages = warning; ".to_owned();
-        if configured == "off" {
-            configured = "on".to_owned();
-            restore.push_str("SET synchronous_commit = on; ");
-        }
+        // Set the level even if it is right already, because a reload could lower it before our next request.
+        let level = LEVELS[rank(&wanted).max(rank(&configured)).max(self.min_level)];
+        let mut restore =
+            format!("SET LOCAL client_min_messages = warning; SET LOCAL synchronous_commit = '{level}'; ");
         if user != self.user {
             // The statements have changed the role. Run deferred triggers now, under that role. Otherwise
             // they would run at the commit or prepare, with the privileges of the user that we are about to
             // restore.
             restore.push_str("SET CONSTRAINTS ALL IMMEDIATE; ");
         }
-        let rank = |level: &str| LEVELS.iter().position(|known| *known == level);
-        if rank(&wanted) > rank(&configured) {
-            restore.push_str(&format!("SET LOCAL synchronous_commit = '{wanted}'; "));
-        }
         Ok(restore + RESET_USER)
     }
+}
+
+/// The index of `level` in [`LEVELS`].
+fn rank(level: &str) -> usize {
+    LEVELS.iter().position(|known| *known == level).unwrap_or_default()
 }
 
 /// A session whose client has been dropped, but whose connection may still be open. It has what we need to

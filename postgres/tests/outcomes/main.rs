@@ -8,6 +8,7 @@ mod fixture;
 mod interruptions;
 mod receipts;
 mod roles;
+mod sessions;
 mod silence;
 mod standby;
 mod waits;
@@ -64,6 +65,9 @@ fn outcomes_are_durable_or_reported() {
         roles::a_deferred_trigger_can_use_a_deferred_constraint,
         roles::a_hidden_setting_reaches_no_later_call,
         roles::a_branch_that_another_role_owns_ends,
+        sessions::nothing_outlasts_its_call,
+        sessions::a_reload_lowers_no_level,
+        sessions::a_reload_can_raise_the_level,
         standby::a_cancelled_wait_is_no_commit,
         standby::a_hidden_setting_hides_no_cancelled_wait,
         standby::a_wait_that_a_restart_ends_is_no_commit,

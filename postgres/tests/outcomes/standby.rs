@@ -13,7 +13,7 @@ use quorate_postgres::tokio_postgres::{self, Client, NoTls, Transaction};
 
 use crate::fixture::{Fixture, abort, assert_fails, block_on, commit, entries, execute, prepare, wait};
 
-const UNCONFIRMED: &str = "standby has not confirmed";
+pub(crate) const UNCONFIRMED: &str = "standby has not confirmed";
 
 pub(crate) fn a_cancelled_wait_is_no_commit(fixture: &mut Fixture) {
     // This setting hides the server's warning, and the branch tries to weaken the later calls of its session.
