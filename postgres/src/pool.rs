@@ -57,6 +57,8 @@ pub(crate) struct Connections {
     pub(crate) terminating: Mutex<()>,
     /// Set once we have verified that no pooler shares our server sessions with other clients.
     has_own_sessions: OnceCell<()>,
+    /// The lowest `synchronous_commit` for new sessions: see [`Session::configure`].
+    commit_level: Cell<usize>,
     /// The idle sessions, oldest first, each with the time at which it became idle.
     idle: RefCell<Vec<(Session, Instant)>>,
     /// For each [`Lane`], how many calls hold a session right now.
@@ -106,6 +108,7 @@ impl Pool {
                 cancel,
                 terminating: Mutex::new(()),
                 has_own_sessions: OnceCell::new(),
+                commit_level: Cell::new(0),
                 idle: RefCell::default(),
                 running: Default::default(),
                 branches,
@@ -275,7 +278,7 @@ impl Connections {
         let session = (self.connect)().await?;
         let check = async || require_own_sessions(&session.client, &(self.connect)().await?.client).await;
         self.has_own_sessions.get_or_try_init(check).await?;
-        session.configure().await
+        session.configure(&self.commit_level).await
     }
 }
 

@@ -35,10 +35,10 @@ use crate::Error;
 use crate::durability::is_cancelled_wait;
 use crate::server::identity;
 
-/// What `DISCARD ALL` does apart from [`RESET_USER`], except that it keeps prepared statements and their plans.
-/// `tokio_postgres` caches statements, and would fail if they were gone.
-const RESET: &str =
-    "RESET ALL; CLOSE ALL; UNLISTEN *; SELECT pg_advisory_unlock_all(); DISCARD TEMP; DISCARD SEQUENCES";
+/// What `DISCARD ALL` does apart from [`RESET_USER`], but it keeps prepared statements and sequences.
+/// `tokio_postgres` caches statements, and would fail if they were gone. A sequence with `CACHE 1000` would
+/// skip 999 values after each call.
+const RESET: &str = "RESET ALL; CLOSE ALL; UNLISTEN *; SELECT pg_advisory_unlock_all(); DISCARD TEMP";
 /// Yields a statement that sets again what `SET` has changed in this session so far, because `RESET ALL` undoes
 /// it. Those are our own settings, and those of a pooler: pgbouncer passes on the client's encoding and
 /// `application_name` in this way.
@@ -82,7 +82,7 @@ pub(crate) struct Session {
     /// How long the server may let our transaction sit idle before aborting it: the shorter of the call
     /// timeout and the session's own `idle_in_transaction_session_timeout`.
     max_silence_millis: i32,
-    /// The value of `synchronous_commit` when we connected, with `off` raised to `on`, as an index into
+    /// The value of `synchronous_commit` when we or an earlier session connected, with `off` raised to `on`, as an index into
     /// [`LEVELS`]. We never go below it.
     min_level: usize,
     /// The statements that return this session to the state that `configure` left it in.
@@ -134,8 +134,9 @@ impl Session {
     }
 
     /// Reads what we need to know about this session, and applies the settings that durability and timeouts
-    /// depend on.
-    pub(crate) async fn configure(mut self) -> Result<Self, Error> {
+    /// depend on. `pool_level` is the highest `min_level` of the pool's sessions so far. We start there, or a
+    /// reload could lower the level as soon as the pool replaces its connections.
+    pub(crate) async fn configure(mut self, pool_level: &Cell<usize>) -> Result<Self, Error> {
         let timeout_millis = self.timeout_millis;
         // Set `statement_timeout` unless the session already has one. Otherwise a statement could keep
         // waiting on the server long after its caller has given up. Set `client_min_messages` in any case,
@@ -150,7 +151,8 @@ impl Session {
         let (row, [own_settings]) =
             try_join(first_row(&self.client, &settings), first_row(&self.client, OWN_SETTINGS)).await?;
         let [user, is_in_recovery, max_silence, process, level] = row;
-        self.min_level = rank(&level);
+        self.min_level = rank(&level).max(pool_level.get());
+        pool_level.set(self.min_level);
         self.reset = format!("{RESET_USER}; {RESET}; {own_settings}");
         self.server = identity(&self.client).await?;
         self.user = user;

@@ -45,6 +45,10 @@ pub(crate) fn nothing_outlasts_its_call(fixture: &mut Fixture) {
     assert!(!run(&database, format!("{SETTINGS}; {OBJECTS}; COMMIT")));
     assert_clean("a commit by the statements");
 
+    let sequence = "CREATE SEQUENCE cached CACHE 1000; GRANT ALL ON cached TO bank";
+    fixture.admin().batch_execute(sequence).unwrap();
+    assert!((0..6).all(|_| run(&database, "SELECT 1 / (nextval('cached') < 2000)::int".to_owned())));
+
     // The first call on each session prepares the statement, and the others rely on it.
     let prepared = (0..6).filter(|_| run(&database, "PREPARE kept AS SELECT 1".to_owned())).count();
     assert!((1..=2).contains(&prepared), "{prepared}");
@@ -82,7 +86,14 @@ fn assert_waits_after_reload(fixture: &Fixture, first: &str, then: &str) {
     reload.to(then);
     fixture.standby.stop();
     assert_fails(fixture.cancelling(|| commit(&committing, 1)), UNCONFIRMED);
-    assert_fails(fixture.cancelling(|| prepare(&preparing, 3, "")), UNCONFIRMED);
+    // The second call needs a new connection.
+    for number in [3, 4] {
+        assert_fails(fixture.cancelling(|| prepare(&preparing, number, "")), UNCONFIRMED);
+        let others =
+            "SELECT count(pg_terminate_backend(pid, 10000)) FROM pg_stat_activity WHERE usename = 'bank'";
+        text(&mut fixture.admin(), others);
+        wait("a new connection", || run(&preparing, String::new()));
+    }
 }
 
 pub(crate) fn a_reload_lowers_no_level(fixture: &mut Fixture) {

@@ -138,7 +138,7 @@ mod window;
 
 use core::time::Duration;
 
-use super::backoff::draw;
+use super::backoff::{Backoff, draw};
 use crate::id::no_nodes_inside;
 use crate::time::{Time, nanos};
 
@@ -403,7 +403,9 @@ impl Breaker {
         if backs_off && backoff.range(more) != backoff.range(self.doublings) {
             self.doublings = more;
         }
-        let wait = draw(backoff.range(self.doublings), choose).min(limit);
+        // Scale the range down to the limit instead of cutting it off. Otherwise all breakers that were told the
+        // same pause would wait for exactly that long, and probe together.
+        let wait = draw(Backoff { first: backoff.range(self.doublings), max: limit }.range(0), choose);
         self.enter(Phase::Open { since: at, wait });
         Change::Opened { wait }
     }

@@ -41,6 +41,7 @@
 //! # Ok::<(), quorate::config::ConfigError>(())
 //! ```
 
+mod hang;
 mod interface;
 mod shedder;
 
@@ -57,6 +58,7 @@ use crate::id::{RequestId, no_nodes_inside};
 use crate::machine::{Context, Input, InputOf, Machine, Never};
 use crate::time::{Delay, Time};
 
+pub use hang::HangDetector;
 pub use interface::{Config, Notice, Refusal, Request};
 pub use shedder::{Candidate, Shedder};
 

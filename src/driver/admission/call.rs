@@ -9,15 +9,15 @@ use core::task::{Context, Poll};
 use core::time::Duration;
 use core::{fmt, mem};
 use std::io;
-use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::{Mutex, Permit, Retry, Rng, SharedBreaker, SharedPolicy, lock};
+use super::shared::Unsent;
+use super::{Permit, Retry, Rng, SharedBreaker, SharedPolicy};
 use crate::driver::runtime::monitor::block_on;
 use crate::driver::runtime::{Runtime, either, timing_out};
 use crate::internal::resilience::{count_refusal, report_outage, set_alternative};
-use crate::resilience::policy::Refusal;
+use crate::resilience::policy::{HangDetector, Refusal};
 use crate::resilience::retry::{Attempt, Call, Class, Config, End, Next, Report};
 use crate::resilience::{Outcome, breaker};
 use crate::retryable::Retryable;
@@ -113,9 +113,8 @@ impl SharedPolicy {
     /// regards as a failure. Dropping the future cancels all attempts. An attempt that panics counts as a failure.
     ///
     /// An attempt that exceeds [`Config::attempt_timeout`] counts as a failure of the service. An attempt that the deadline
-    /// ends counts so only if there is no such timeout, and the service [usually answers](crate::resilience::policy::Shedder::is_too_short)
-    /// within that deadline. An attempt that you drop counts so only if it is [overdue](crate::resilience::policy::Shedder::is_overdue)
-    /// and the service has answered no other call meanwhile.
+    /// ends counts so only if there is no such timeout. The [`HangDetector`] then excuses a deadline that is too short, and counts
+    /// an attempt that you drop only if the service hangs.
     ///
     /// Under overload, a call that has waited too long to succeed is [shed](crate::resilience::policy::Shedder), and a
     /// timeout that the wait explains is no failure. Both need the true deadline in [`Config::timeout`].
@@ -234,7 +233,8 @@ impl SharedPolicy {
                             permit.allow(given);
                             permit.awaits_result = true;
                             let (future, unsent) = attempt(given, &mut call);
-                            let running = Running { permit, began: now, given, full, unsent };
+                            permit.unsent = unsent;
+                            let running = Running { permit, began: now, given, full };
                             in_flight.push((Box::pin(within(runtime, limit, future)), running));
                             call.report(Report::Admitted, now, jitter);
                         }
@@ -325,17 +325,19 @@ impl SharedPolicy {
         let ran_out = matches!(class, Class::Failed | Class::NotSent) && took >= nearly(given);
         // The time before the request was sent is not the service's. But behind a limit on concurrent calls,
         // a service that hangs makes nearly every request wait, and then the breaker must still open.
-        let unsent = running.unsent.as_ref().map_or(Duration::ZERO, |unsent| took.min(*lock(unsent)));
-        let unsent = if ran_out && self.hangs_since(began) { Duration::ZERO } else { unsent };
-        let outcome = self.judge(class.outcome(), took - unsent, given.saturating_sub(unsent), full);
-        if !ran_out {
-            return outcome;
-        }
-        if config.attempt_timeout.map_or_else(|| self.is_too_short(full), |limit| full < nearly(limit)) {
+        let hangs = ran_out && running.permit.give_up(began);
+        let unsent = if hangs { Duration::ZERO } else { took.min(running.permit.time_unsent()) };
+        let outcome =
+            self.judge(class.outcome(), took.saturating_sub(unsent), given.saturating_sub(unsent), full);
+        let is_impatient = || match config.attempt_timeout {
+            Some(limit) => full < nearly(limit),
+            None => !hangs && self.with_hangs(|it| it.is_too_short(full)),
+        };
+        if ran_out && is_impatient() {
             return Outcome::Cancelled;
         }
         if outcome == Outcome::Failed {
-            self.count_timeout();
+            self.with_hangs(HangDetector::record_failure);
         }
         outcome
     }
@@ -360,7 +362,7 @@ impl SharedBreaker {
 
     /// Awaits `call` on any runtime, if the breaker admits it. `timeout` is a timer of that runtime, such as
     /// `smol::Timer::after(limit)`. If it completes first, the call has failed. Dropping this future counts as nothing, so
-    /// the clients of a server cannot open its breaker by disconnecting.
+    /// the clients of a server cannot open its breaker by disconnecting. A shorter timeout around this future hides a hang too.
     ///
     /// # Errors
     /// [`CallError`].
@@ -462,12 +464,7 @@ struct Running {
     given: Duration,
     /// What `given` would have been if the call had not spent time waiting for permits.
     full: Duration,
-    unsent: Option<Unsent>,
 }
-
-/// How long an attempt has waited for the service inside a tower layer to be ready, which happens before the
-/// request is sent. It is `Duration::MAX` while the attempt is still waiting.
-pub(super) type Unsent = Arc<Mutex<Duration>>;
 
 /// The attempts of a call that are in flight. The future comes first in the tuple, so it is dropped before
 /// its permit. The concurrency limit therefore holds even while a call is being cancelled.

@@ -9,7 +9,8 @@ use core::time::Duration;
 use tower_layer::Layer;
 use tower_service::Service;
 
-use super::call::{Circumstances, Unsent};
+use super::call::Circumstances;
+use super::shared::Unsent;
 use super::{CallError, Fallback, Moment, SharedPolicy, lock};
 #[cfg(feature = "routing")]
 use crate::driver::routing::Tried;
@@ -117,9 +118,9 @@ impl<S, R: Clone> Layer<S> for PolicyLayer<R> {
 /// It is always ready: the policy queues or refuses requests, so an idle clone holds no permit. Each attempt waits for a
 /// clone of the inner service to be ready, and holds its permit until the inner service has responded.
 ///
-/// The wait for readiness does not count against the service, so a limit of tower inside this layer opens no breaker. It does
-/// count once a request that was sent has timed out and no answer has followed. An inner service that is never ready therefore
-/// makes calls time out without opening the breaker: give a connector a timeout of its own.
+/// The wait for readiness counts against the service only if that [hangs](crate::resilience::policy::HangDetector::give_up), so a
+/// limit of tower inside this layer opens no breaker. But tower's `Buffer` is ready while it has space, and its queue then looks
+/// like a slow service. Put a `Buffer` outside this layer.
 #[derive(Clone, Debug)]
 pub struct PolicyService<S, R = ()> {
     layer: PolicyLayer<R>,

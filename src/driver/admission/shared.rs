@@ -19,7 +19,7 @@ use crate::id::RequestId;
 use crate::machine::{Context, Effect, EffectOf, Input, InputOf};
 use crate::resilience::adaptive::{self, AdaptiveLimit, Signal};
 use crate::resilience::breaker::{self, Breaker, Mode};
-use crate::resilience::policy::{Config, Notice, Policy, Refusal, Request, Shedder};
+use crate::resilience::policy::{Config, HangDetector, Notice, Policy, Refusal, Request, Shedder};
 use crate::resilience::rate_limit::Quota;
 use crate::resilience::retry::{Attempt, Budget};
 use crate::resilience::{Outcome, Token};
@@ -53,17 +53,12 @@ struct Deadlines {
     /// queueing. Calls that are not listed, such as those from `acquire`, have no deadline and are never
     /// shed.
     full_times: BTreeMap<Token, Duration>,
-    /// When the service last answered an attempt.
-    last_answer: Option<Time>,
-    /// Whether the breaker has counted a timeout since `last_answer`.
-    has_timed_out: bool,
+    hangs: HangDetector,
 }
 
-impl Deadlines {
-    fn is_silent_since(&self, time: Time) -> bool {
-        self.last_answer.is_none_or(|answer| answer < time)
-    }
-}
+/// How long an attempt has waited for the service inside a tower layer to be ready, which happens before the
+/// request is sent. It is `Duration::MAX` while the attempt is still waiting.
+pub(super) type Unsent = Arc<Mutex<Duration>>;
 
 #[derive(Debug)]
 struct Callers {
@@ -115,6 +110,7 @@ pub struct Permit {
     began: Option<Time>,
     /// Whether this is an attempt of a `call` method that has no result yet.
     pub(super) awaits_result: bool,
+    pub(super) unsent: Option<Unsent>,
     /// Whether the call timed out, or the service declined it.
     pub(super) is_overloaded: bool,
     /// Whether the result is a permanent error. Its latency may be far from that of a success, so an adaptive limit ignores it.
@@ -276,6 +272,7 @@ impl SharedPolicy {
                     waits_until,
                     began: waits_until.is_none().then_some(step.now),
                     awaits_result: false,
+                    unsent: None,
                     is_overloaded: false,
                     is_permanent: false,
                     outage: None,
@@ -298,35 +295,15 @@ impl SharedPolicy {
     pub(super) fn judge(&self, outcome: Outcome, took: Duration, given: Duration, full: Duration) -> Outcome {
         let (.., deadlines) = &mut *lock(&self.0.state);
         if matches!(outcome, Outcome::Succeeded | Outcome::Ignored) {
-            deadlines.last_answer = Some(self.now());
-            deadlines.has_timed_out = false;
+            deadlines.hangs.record_answer(took, self.now());
         }
         deadlines.shedder.judge(outcome, took, given, full)
     }
 
-    /// See [`Shedder::is_too_short`].
-    pub(super) fn is_too_short(&self, time: Duration) -> bool {
-        let (.., deadlines) = &*lock(&self.0.state);
-        deadlines.shedder.is_too_short(time)
-    }
-
-    /// Notes that a timeout counts against the service.
-    pub(super) fn count_timeout(&self) {
+    /// Calls `consult` with the detector, under the lock.
+    pub(super) fn with_hangs<R>(&self, consult: impl FnOnce(&mut HangDetector) -> R) -> R {
         let (.., deadlines) = &mut *lock(&self.0.state);
-        deadlines.has_timed_out = true;
-    }
-
-    /// Whether the service has answered nothing since `time`, and an attempt has timed out since its last answer.
-    pub(super) fn hangs_since(&self, time: Time) -> bool {
-        let (.., deadlines) = &*lock(&self.0.state);
-        deadlines.has_timed_out && deadlines.is_silent_since(time)
-    }
-
-    /// Whether an attempt that `began` at that time, and that its caller abandons now, counts as timed out. See
-    /// [`Shedder::is_overdue`].
-    fn is_overdue(&self, began: Time) -> bool {
-        let (.., deadlines) = &*lock(&self.0.state);
-        deadlines.is_silent_since(began) && deadlines.shedder.is_overdue(self.now().since(began))
+        consult(&mut deadlines.hangs)
     }
 
     pub(super) fn now(&self) -> Time {
@@ -423,6 +400,18 @@ impl Permit {
         }
     }
 
+    /// See [`Unsent`].
+    pub(super) fn time_unsent(&self) -> Duration {
+        self.unsent.as_ref().map_or(Duration::ZERO, |unsent| *lock(unsent))
+    }
+
+    /// Records that this attempt, which `began` at that time, ends without a result. Returns whether it shows that
+    /// the service hangs.
+    pub(super) fn give_up(&self, began: Time) -> bool {
+        let was_held_back = !self.time_unsent().is_zero();
+        self.policy.with_hangs(|hangs| hangs.give_up(began, self.policy.now(), was_held_back))
+    }
+
     /// What this call tells the adaptive limit, along with the time at which it started. `None` if it never
     /// started, or if it got a permanent error, whose latency is not representative.
     fn signal(&self) -> Option<(Signal, Time)> {
@@ -458,9 +447,10 @@ impl Permit {
 impl Drop for Permit {
     fn drop(&mut self) {
         if let (Outcome::Cancelled, Some(began)) = (self.outcome, self.began)
-            && (std::thread::panicking() || (self.awaits_result && self.policy.is_overdue(began)))
+            && (std::thread::panicking() || (self.awaits_result && self.give_up(began)))
         {
             self.outcome = Outcome::Failed;
+            self.policy.with_hangs(HangDetector::record_failure);
         }
         let finish = Request::Finish { token: self.token.clone(), outcome: self.outcome };
         self.policy.step_after(Some(self), Input::Request(finish), |_, step, deadlines| {

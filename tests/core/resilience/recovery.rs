@@ -104,3 +104,15 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn an_announced_outage_keeps_the_jitter() {
+    let pause = SECOND / 2;
+    let waits = [0, u32::MAX].map(|drawn| {
+        let mut breaker = Breaker::new(Config::consecutive(1)).unwrap();
+        let token = breaker.acquire(Time::ZERO, |_| 0).unwrap();
+        breaker.limit_open_time(&token, pause);
+        breaker.finish(token, Outcome::Failed, Time::ZERO, |upto| drawn.min(upto - 1)).unwrap()
+    });
+    assert_eq!(waits, [pause * 3 / 5, pause].map(|wait| Some(Change::Opened { wait })));
+}

@@ -127,12 +127,36 @@ fn a_fleet_probes_rarely_and_not_in_step() {
 #[test]
 fn an_impatient_client_opens_no_breaker() {
     run(async {
-        for (history, deadline) in [(None, ms(1)), (Some(ms(80)), ms(1)), (Some(ms(80)), ms(70))] {
+        for (history, deadline) in [(None, ms(5)), (Some(ms(80)), ms(1)), (Some(ms(80)), ms(70))] {
             let client = Client::after(history).await;
             for _ in 0..200 {
                 assert_eq!(client.call(deadline, ms(80)).await, Err(CallError::TimedOut), "{history:?}");
             }
         }
+    });
+}
+
+#[test]
+fn the_hits_of_an_impatient_client_hide_no_slow_answer() {
+    run(async {
+        let client = Client::after(Some(ms(80))).await;
+        for number in 0..1000 {
+            _ = client.call(ms(20), if number % 3 == 0 { ms(2) } else { ms(80) }).await;
+        }
+        assert!(!client.has_opened());
+    });
+}
+
+#[test]
+fn a_cancelled_fan_out_opens_no_breaker() {
+    run(async {
+        let client = Client::after(Some(ms(20))).await;
+        let mut calls = JoinSet::new();
+        for client in vec![client.clone(); 200] {
+            calls.spawn(async move { timeout(ms(100), client.call(ms(30_000), ms(300))).await });
+        }
+        calls.join_all().await;
+        assert!(!client.has_opened());
     });
 }
 
@@ -163,14 +187,15 @@ fn callers_that_leave_open_no_breaker() {
 fn a_hang_opens_the_breaker_whatever_ends_the_calls() {
     run(async {
         let long = ms(30_000);
-        for (history, limit) in [(None, ms(1000)), (Some(ms(80)), ms(100)), (Some(ms(2)), ms(5))] {
+        for (history, limit) in [(None, ms(900)), (Some(ms(80)), ms(100)), (Some(ms(2)), ms(5))] {
             for (deadline, outer_timeout) in [(limit, long), (long, limit)] {
                 let client = Client::after(history).await;
-                if history.is_some() {
-                    // One slow success excuses nothing.
-                    client.call(long, ms(10_000)).await.unwrap();
+                // Slow successes excuse the timeouts only for as long as they took.
+                for _ in 0..history.map_or(0, |_| 5) {
+                    client.call(long, ms(3000)).await.unwrap();
                 }
-                for _ in 0..100 {
+                let start = Instant::now();
+                while start.elapsed() < ms(3000) + 100 * (limit + ms(1)) && !client.has_opened() {
                     _ = timeout(outer_timeout, client.call(deadline, HANGS)).await;
                 }
                 assert!(client.has_opened(), "{history:?}, {deadline:?}, {outer_timeout:?}");
@@ -240,6 +265,22 @@ fn unsent_requests_open_the_breaker_only_in_a_hang() {
         for interval in [ms(0), ms(5)] {
             assert!(!opens_behind_a_limit(interval, ms(500)).await, "{interval:?}");
             assert!(opens_behind_a_limit(interval, HANGS).await, "{interval:?}");
+        }
+    });
+}
+
+#[test]
+fn a_service_that_is_never_ready_counts_unless_healthy() {
+    run(async {
+        // Without an answer, the client may hang in a connect. After one, it may wait for a rate limit.
+        for history in [None, Some(ms(80))] {
+            let client = Client::after(history).await;
+            let never_ready = TenAtATime::sharing(Arc::new(Semaphore::new(0)));
+            let mut service = PolicyLayer::new(client.policy.clone(), ()).layer(never_ready);
+            for outer_timeout in [ms(2000), HANGS].repeat(50) {
+                _ = timeout(outer_timeout, service.call(ms(1))).await;
+            }
+            assert_eq!(client.has_opened(), history.is_none());
         }
     });
 }

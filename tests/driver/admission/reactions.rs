@@ -112,6 +112,8 @@ fn timeouts_and_429_lower_the_limit_but_fast_errors_do_not() {
         ];
         for (config, status, limit) in cases {
             let policy = adaptive(8);
+            // This answer shows that 5 ms are enough for the service.
+            _ = policy.call(config, classify, |_| async { Ok(200) }).await;
             let attempt =
                 |_| async move { if let Some(status) = status { Ok(status) } else { pending().await } };
             for _ in 0..16 {

@@ -266,10 +266,6 @@ fn shed_late_calls(dice: &mut Dice, _: &mut Run) {
             );
         }
         let ample = full * 3 / 4;
-        assert!(shedder.is_too_short(usual / 2), "an impatient caller is recognised");
-        assert!(!shedder.is_too_short(2 * usual), "a sufficient deadline excuses no timeout");
-        assert!(!shedder.is_overdue(usual / 2), "a caller may leave early");
-        assert!(shedder.is_overdue(2 * usual), "a caller that leaves late has timed out");
         assert_eq!(shedder.judge(Failed, usual / 8, usual, full), Failed, "an early failure counts");
         assert_eq!(shedder.judge(Failed, ample, ample, full), Failed, "a timeout after ample time counts");
         for _ in 0..8 {

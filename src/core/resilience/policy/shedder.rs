@@ -16,14 +16,6 @@ const CUT: u32 = 16;
 /// the samples.
 const OUTDATED: u32 = 3 * CUT;
 
-/// Until the service has answered once, we assume that it may need this long, so a shorter deadline says
-/// nothing about its health.
-const FASTEST_UNKNOWN: Duration = Duration::from_millis(2);
-
-/// Until the service has answered once, a caller must have waited this long before its leaving counts as a
-/// timeout. People cancel requests all the time, so this asks for more than `FASTEST_UNKNOWN` does.
-const SLOWEST_UNKNOWN: Duration = Duration::from_secs(1);
-
 /// A waiting call that is about to start: see [`Policy::step_shedding`](super::Policy::step_shedding).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
@@ -115,31 +107,6 @@ impl Shedder {
             (self.cuts, self.longest_cut) = (0, Duration::ZERO);
         }
         outcome
-    }
-
-    /// Whether a deadline that leaves an attempt only `time` is too short for the service, even while it is
-    /// healthy. Do not count the timeout of such an attempt, or one impatient client opens the breaker for all.
-    #[must_use]
-    pub fn is_too_short(&self, time: Duration) -> bool {
-        self.often_takes_longer(time).unwrap_or(time < FASTEST_UNKNOWN)
-    }
-
-    /// Whether a healthy service would have answered an attempt whose caller has left after it `waited`. If the
-    /// service has answered nobody else in that time, count the attempt as failed: a timeout that the caller has
-    /// put around the call looks the same as a caller that leaves.
-    #[must_use]
-    pub fn is_overdue(&self, waited: Duration) -> bool {
-        !self.often_takes_longer(waited).unwrap_or(waited < SLOWEST_UNKNOWN)
-    }
-
-    /// Whether more than one in 16 of the recent successes took at least `time`, or `None` if there is none.
-    ///
-    /// The samples stop changing once the service hangs, so one slow success must not excuse every timeout.
-    /// If slow successes are common, their callers have longer deadlines, and those timeouts open the breaker.
-    fn often_takes_longer(&self, time: Duration) -> Option<bool> {
-        let all = self.successes_within(u64::MAX).count();
-        let slower = self.successes_within(u64::MAX).filter(|took| *took >= nanos(time)).count();
-        (all > 0).then_some(16 * slower > all)
     }
 
     /// Whether a healthy service would have replied within `given`.

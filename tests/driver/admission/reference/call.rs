@@ -197,11 +197,14 @@ impl<'a> CallModel<'a> {
         let is_answer = reply.is_some_and(|it| matches!(it.class, Class::Succeeded | Class::Permanent));
         let result = if is_answer { Outcome::Succeeded } else { Outcome::Failed };
         let has_waited_too_long = self.twins.shedder.judge(result, took, given, full) == Outcome::Ignored;
-        let is_impatient = match self.config.attempt_timeout {
-            Some(limit) => 16 * full < 15 * limit,
-            None => self.twins.shedder.is_too_short(full),
-        };
-        let is_excused = has_waited_too_long || (is_impatient && 16 * took >= 15 * given);
+        if is_answer {
+            self.twins.record_answer(took, self.policy.now);
+        }
+        let ran_out = 16 * took >= 15 * given
+            && reply.is_none_or(|it| matches!(it.class, Class::Failed | Class::NotSent));
+        let is_too_short = ran_out && self.twins.excuses(began, self.policy.now, full);
+        let is_impatient = self.config.attempt_timeout.map_or(is_too_short, |limit| 16 * full < 15 * limit);
+        let is_excused = has_waited_too_long || (is_impatient && ran_out);
         let (outcome, signal) = match reply {
             Some(Reply { class: Class::Succeeded, .. }) => (Outcome::Succeeded, Signal::Succeeded),
             Some(Reply { class: Class::Permanent, is_local, .. }) => {

@@ -246,7 +246,10 @@ impl BreakerModel {
             self.failed_rounds += 1;
         }
         self.opened_at = at;
-        self.open_for = self.open_times()[usize::from(self.draws_longest)].min(pause);
+        // A pause shrinks both ends of the range by the same factor.
+        let times = self.open_times().map(|time| time.as_nanos());
+        let drawn = times[usize::from(self.draws_longest)] * pause.as_nanos().min(times[1]) / times[1];
+        self.open_for = Duration::from_nanos(drawn.try_into().unwrap());
         self.enter(State::Open);
         Change::Opened { wait: self.open_for }
     }
