@@ -76,6 +76,10 @@ impl Replicated for SharedHost {
     const PARTS_LEVEL: Option<u8> = Some(0);
     const LEVEL: u8 = RECEIPTS_LEVEL;
 
+    fn fit_to_records(hosted_config: &mut Self::Config, max_bytes: usize) {
+        Arc::make_mut(hosted_config).config.max_record_bytes = Some(max_bytes);
+    }
+
     fn level_cell(level: u8) -> Option<Self::Cell> {
         Some(Stored::Adapter(AdapterCell::Level(level)))
     }

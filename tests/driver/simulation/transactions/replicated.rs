@@ -180,6 +180,36 @@ fn a_follower_gives_the_answers_of_the_leader() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
+fn a_write_off_that_fits_no_command_is_refused() {
+    Simulation::new(0..1).default_limits().repeat_first(0).run(async |sim| {
+        let lost = Account::default();
+        lost.state().failing.insert("commit");
+        let nodes = sim.nodes(1, move |boot| {
+            let mut setup = Setup::replicated(boot.cluster(), COORDINATOR, boot.me(), boot.members());
+            setup.config.resend_interval = Delay::exactly(Duration::from_secs(600));
+            setup.config.max_work_bytes = 1024;
+            setup.raft.as_mut().unwrap().max_command_bytes = 20 << 10;
+            setup.create(boot.directory())?;
+            Ok(setup.shared("a", lost.clone()).on_event(drop).open(boot.directory())?)
+        });
+        let ask = async |transactions: &Transactions<i64>| {
+            let mut last = 0;
+            for _ in 0..200 {
+                for reply in [(); 20].map(|()| transactions.run([("a", 1)])) {
+                    last = reply.await.unwrap().number.max(last);
+                }
+            }
+            let refused = transactions.write_off("a").await;
+            assert!(matches!(refused, Err(Error::Refused(Refusal::ReportTooLarge { .. }))), "{refused:?}");
+            let next = transactions.run([("a", 1)]).await.unwrap();
+            assert_eq!(next.number, last + 1, "the coordinator has restarted");
+        };
+        nodes.any().call(ask).await.unwrap();
+    });
+}
+
+#[test]
 fn a_clean_stop_of_the_leader_fails_no_transaction() {
     on_three_nodes(async |fixture| {
         let [leader, follower, _] = fixture.roles().await;
