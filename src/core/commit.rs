@@ -144,6 +144,7 @@
 // | `ids.rs` | transaction ids; outcomes, votes, modes | R\*, 3 and 4 |
 // | `message.rs` | messages between nodes | |
 // | `config.rs` | members, timeouts, and all limits | |
+// | `congestion.rs` | the limit on prepares in flight, and on their retransmission | |
 // | `rejection.rs` | why a message is rejected | |
 // | `coordinator.rs` | the state machine that decides | |
 // | `coordinator/begin.rs` | beginning, prepares, resends, timeouts | |
@@ -161,6 +162,7 @@
 // | `*/invariants.rs`, `*/permute.rs` | invariants of one node, which deserialization checks, and renaming | |
 
 mod config;
+mod congestion;
 pub mod coordinator;
 #[cfg(feature = "wire")]
 #[allow(missing_docs, clippy::must_use_candidate, reason = "only the driver and the models use it")]

@@ -89,9 +89,9 @@ mod shared;
 pub mod testing;
 pub mod time;
 mod versions;
-#[cfg(any(feature = "leaderless", all(feature = "wire", any(feature = "commit", feature = "raft"))))]
+#[cfg(any(feature = "commit", feature = "leaderless", all(feature = "raft", feature = "wire")))]
 #[cfg_attr(
-    not(any(feature = "leaderless", feature = "raft")),
+    not(any(feature = "leaderless", all(feature = "raft", feature = "wire"))),
     allow(dead_code, reason = "transactions do not reorder their queue")
 )]
 mod window;

@@ -38,6 +38,7 @@ const MAX_HISTORY_INTERVALS: u32 = 4096;
 
 /// The limit on the requests that one node has in flight.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(crate) struct Window {
     /// For how many further intervals the limit applies.
     intervals_left: u32,
@@ -151,6 +152,7 @@ impl Timing {
 
 /// A number of requests, and their total size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(crate) struct Load {
     pub(crate) requests: usize,
     pub(crate) bytes: usize,

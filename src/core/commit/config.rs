@@ -35,9 +35,7 @@ pub struct Config {
     /// Unanswered messages are sent again after one to two of these periods. A participant in doubt inquires at the
     /// same rate.
     ///
-    /// A prepare is sent again with its work. So if a link has a backlog of more than one period, the copies
-    /// can keep it overloaded. `driver::transactions` prevents that. In an event loop of your own, also with TCC
-    /// and Paxos Commit, limit [`max_bytes`](Self::max_bytes) to what the links carry in one period.
+    /// A prepare carries its work, so it is not sent again while it seems to be queued behind other prepares.
     pub resend_interval: Delay,
     /// The most open transactions. A coordinator counts those that it has not forgotten, and refuses further ones. A
     /// participant counts those whose outcome its application has not carried out, and votes no on further ones.
@@ -67,7 +65,7 @@ pub struct Config {
     /// always does this.
     #[cfg_attr(feature = "serde", serde(default))]
     pub record_prepares: bool,
-    /// The size limit of one durable record. `CoordinatorOnRaft` sets it, because there each record must fit
+    /// The size limit of one durable record. A coordinator on Raft sets it, because there each record must fit
     /// in a Raft command.
     #[cfg_attr(feature = "serde", serde(skip))]
     #[cfg_attr(feature = "arbitrary", arbitrary(default))]

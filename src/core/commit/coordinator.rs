@@ -17,6 +17,7 @@ use alloc::vec::Vec;
 use smallvec::SmallVec;
 
 use super::config::{Config, ConfigError, Member};
+use super::congestion::Congestion;
 use super::ids::{Mode, Outcome, TxId, Vote};
 use super::message::Message;
 use super::{Payload, Rejection};
@@ -53,6 +54,7 @@ pub struct Coordinator<W> {
     journal: Journal<TxId>,
     /// The participants that an operator has declared lost for good, sorted by node id (see `write_off.rs`).
     written_off: Vec<WriteOff>,
+    congestion: Congestion,
 }
 
 /// A transaction that the coordinator still tracks, because it is undecided or acknowledgements are missing.
@@ -80,6 +82,9 @@ struct Transaction<W> {
     /// so, the next expiry is skipped, because that participant has had only part of a timer period.
     #[cfg_attr(feature = "serde", serde(default))]
     is_new_turn: bool,
+    /// The age of the latest prepares (see `congestion.rs`).
+    #[cfg_attr(feature = "serde", serde(default))]
+    age: u32,
 }
 
 /// One participant of a transaction.
@@ -125,6 +130,7 @@ impl<W: Payload> Coordinator<W> {
             bytes: 0,
             journal: Journal::default(),
             written_off: Vec::new(),
+            congestion: Congestion::default(),
         })
     }
 
@@ -142,6 +148,7 @@ impl<W: Payload> Coordinator<W> {
         if tx.number == 0 || tx.number >= self.next {
             return reject(from, Rejection::NeverBegun, cx);
         }
+        self.congestion.on_message(&[from]);
         match message {
             Message::Vote { vote, .. } => self.on_vote(from, tx, vote, cx),
             Message::Acknowledge { heuristic_outcome, .. } => {

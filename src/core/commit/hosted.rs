@@ -22,18 +22,17 @@
 // | `receipts.rs` | text that a resource stores with its yes vote, and gets back at commit or abort |
 // | `survey.rs` | finding branches that another coordinator's store has left prepared |
 // | `admission.rs` | the limit on prepared branches |
-// | `congestion.rs`, `link.rs` | the limit on work in flight to remote resources, and on its retransmission |
+// | `backlog.rs` | transactions that wait for the coordinator's congestion window |
 // | `prepares.rs` | the limit on running prepares, and how it is shared between sets of resources |
 // | `roster.rs`, `waiters.rs` | the order and mode of a transaction, and the answer to its caller |
 // | `branch.rs`, `reports.rs` | what resources and the application receive |
 
 mod admission;
+mod backlog;
 mod branch;
-mod congestion;
 mod dispatcher;
 mod finished;
 mod host;
-mod link;
 mod prepares;
 mod receipts;
 mod records;

@@ -64,14 +64,15 @@ impl Bench {
         Self { host, notices: Vec::new() }
     }
 
-    /// Begins 10 transactions at `A`. It replies to the first immediately, and to the second after three ticks.
+    /// Begins 10 transactions at `A`. It answers the first in the second period, and the next in the fifth.
     fn congested() -> Self {
         let mut bench = Self::new();
         (1..=10).for_each(|id| assert_eq!(bench.begin(id, &[A]), [id]));
+        bench.resend();
         bench.vote(1);
-        (0..3).for_each(|_| _ = bench.tick());
+        (0..3).for_each(|_| _ = bench.resend());
         bench.vote(2);
-        bench.tick();
+        bench.resend();
         bench
     }
 
@@ -95,10 +96,6 @@ impl Bench {
         self.receive(Message::Vote { tx: tx(number), vote: Vote::Yes })
     }
 
-    fn acknowledge(&mut self, number: u64) -> Vec<u64> {
-        self.receive(Message::Acknowledge { tx: tx(number), heuristic_outcome: None })
-    }
-
     fn tick(&mut self) -> Vec<u64> {
         self.step(Input::Timer(Timer::Tick))
     }
@@ -113,9 +110,11 @@ fn a_prepare_behind_a_moving_backlog_is_not_retransmitted() {
     let mut bench = Bench::new();
     (1..=4).for_each(|id| _ = bench.begin(id, &[A]));
     bench.resend();
-    bench.vote(2);
-    assert_eq!(bench.resend(), [1], "only the overtaken prepare may be lost");
-    assert_eq!(bench.resend(), [1, 3, 4], "the backlog has stopped moving");
+    bench.vote(1);
+    (5..=6).for_each(|id| _ = bench.begin(id, &[A]));
+    assert!(bench.resend().is_empty());
+    bench.vote(5);
+    assert_eq!(bench.resend(), [2, 3, 4], "only the overtaken prepares may be lost");
 }
 
 #[test]
@@ -123,20 +122,18 @@ fn a_resource_that_stays_silent_gets_one_copy_in_a_period() {
     let mut bench = Bench::new();
     (1..=3).for_each(|id| _ = bench.begin(id, &[A]));
     bench.resend();
-    (0..5).for_each(|_| _ = bench.tick());
-    assert_eq!(bench.resend(), [1]);
-    bench.vote(1);
-    assert_eq!(bench.resend(), [2, 3]);
+    (0..5).for_each(|_| assert_eq!(bench.resend(), [3]));
+    bench.begin(4, &[A]);
+    bench.vote(4);
+    assert_eq!(bench.resend(), [1, 2, 3]);
 }
 
 #[test]
 fn a_full_window_delays_only_the_transactions_of_its_link() {
     let mut bench = Bench::congested();
-    bench.resend();
-    assert!(bench.resend().is_empty());
     assert!(bench.begin(11, &[A]).is_empty());
     assert_eq!(bench.begin(12, &[B]), [11]);
-    assert_eq!(bench.vote(10), [12]);
+    assert_eq!(Vec::from_iter((3..=6).flat_map(|number| bench.vote(number))), [12]);
 }
 
 #[test]
@@ -149,8 +146,6 @@ fn a_transaction_that_waits_for_a_vote_timeout_is_refused() {
     let refused = Notice::Coordinator(refused);
     for _ in 0..4 {
         assert!(!bench.notices.contains(&refused));
-        // A duplicate shows that `A` is up, but frees no capacity.
-        bench.vote(2);
         assert!(bench.tick().is_empty());
     }
     assert!(bench.notices.contains(&refused));
@@ -159,26 +154,18 @@ fn a_transaction_that_waits_for_a_vote_timeout_is_refused() {
 #[test]
 fn a_resource_that_fails_does_not_keep_its_window_closed() {
     let mut bench = Bench::congested();
-    (0..2).for_each(|_| _ = bench.tick());
+    (0..2).for_each(|_| _ = bench.resend());
     assert!(bench.begin(11, &[A]).is_empty());
-    assert_eq!([bench.tick(), bench.tick()].concat(), [11]);
+    assert!(!bench.resend().contains(&11));
+    assert!(bench.resend().contains(&11));
 }
 
 #[test]
 fn a_prepare_that_waits_for_its_turn_counts_against_the_window() {
     let mut bench = Bench::congested();
     (11..=40).for_each(|id| _ = bench.begin(id, &[B, A]));
-    // The window is its headroom, plus the nine prepares that `A` has confirmed recently.
-    assert_eq!(bench.vote(10).len(), 10);
-}
-
-#[test]
-fn an_outcome_that_a_peer_has_passed_on_confirms_nothing() {
-    let mut bench = Bench::congested();
-    bench.begin(11, &[A]);
-    bench.receive(Message::Inquire { tx: tx(1), mode: Mode::PresumedNothing });
-    assert!(bench.acknowledge(1).is_empty());
-    assert_eq!(bench.acknowledge(2), [11]);
+    // The window is its headroom, plus the nine prepares that `A` has answered recently.
+    assert_eq!((3..=10).flat_map(|number| bench.vote(number)).count(), 10);
 }
 
 /// Two transactions begin in each second, and a round trip takes one step of 10 ms.

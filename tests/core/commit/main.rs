@@ -15,6 +15,7 @@ mod hostile;
 mod in_doubt;
 mod in_order;
 mod operator;
+mod overload;
 mod presumed_commit;
 mod presumed_nothing;
 mod recovery;

@@ -205,7 +205,12 @@ pub enum Refusal {
         limit: usize,
     },
     /// [`Config::max_transactions`](crate::commit::Config::max_transactions) or
-    /// [`Config::max_bytes`](crate::commit::Config::max_bytes) is reached: try again later.
+    /// [`Config::max_bytes`](crate::commit::Config::max_bytes) is reached, or a participant is overloaded: try again
+    /// later.
+    ///
+    /// A participant counts as overloaded once even its fastest votes have become later by two thirds of
+    /// `vote_timeout`. It then gets about as many concurrent prepares as it has answered in the last four fifths
+    /// of that timeout. A leader of Paxos Commit applies this to each set of resource managers.
     Full,
     /// All transaction numbers have been used.
     Exhausted,
@@ -236,7 +241,9 @@ impl fmt::Display for Refusal {
             }
             Self::DuplicateParticipant(node) => write!(f, "{node} is listed twice among the participants"),
             Self::TooLarge { limit } => write!(f, "the work is too large: the limit is {limit} bytes"),
-            Self::Full => f.write_str("max_transactions or max_bytes is reached: try again later"),
+            Self::Full => f.write_str(
+                "max_transactions or max_bytes is reached, or a participant is overloaded: try again later",
+            ),
             Self::Exhausted => f.write_str("no number is left for another transaction"),
             Self::NotPending => f.write_str("no such transaction is pending here"),
             Self::NotAwaited => f.write_str("no such participant of a decided transaction is awaited"),

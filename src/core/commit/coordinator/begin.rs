@@ -30,6 +30,9 @@ impl<W: Payload> Coordinator<W> {
         let number = self.next;
         self.next = number.saturating_add(1);
         self.bytes = self.bytes.saturating_add(bytes);
+        for (node, work) in &branches {
+            self.congestion.on_begin(&[*node], work.size_bytes());
+        }
         let is_alone = branches.len() == 1 && mode != Mode::PresumedNothing;
         let phase = if is_alone { Phase::OnePhase } else { Phase::Collecting };
         let mut branches: SmallVec<[Branch<W>; 4]> =
@@ -48,6 +51,7 @@ impl<W: Payload> Coordinator<W> {
             journal_index: None,
             unasked,
             is_new_turn: false,
+            age: 0,
         });
         let tx = self.tx(number);
         cx.notify(Notice::Begun { id, tx });
@@ -58,7 +62,7 @@ impl<W: Payload> Coordinator<W> {
             self.record(at, cx);
         }
         if let Some(transaction) = self.transactions.get(at) {
-            send_prepare(tx, transaction, cx);
+            send_prepare(tx, transaction, |_, _| true, cx);
         }
         if at == 0 {
             self.set_timers(cx);
@@ -78,10 +82,16 @@ impl<W: Payload> Coordinator<W> {
         if !branches.iter().all(|(_, work)| cx.can_encode(&|| prepare(work))) {
             return Err(Refusal::Unreadable);
         }
-        if self.transactions.len() >= self.config.max_transactions {
+        let is_congested = !branches.iter().all(|(node, _)| self.admits(*node));
+        if self.transactions.len() >= self.config.max_transactions || is_congested {
             return Err(Refusal::Full);
         }
         if self.next == u64::MAX { Err(Refusal::Exhausted) } else { Ok(bytes) }
+    }
+
+    /// Whether the congestion window of `participant` admits another transaction.
+    pub(in crate::commit) fn admits(&self, participant: NodeId) -> bool {
+        self.congestion.has_room(&[participant])
     }
 
     /// Ensures that the next number is reserved durably, so that it is never used again after a crash.
@@ -156,30 +166,37 @@ impl<W: Payload> Coordinator<W> {
 
     /// Retransmits the prepares and decisions that have been unanswered for at least a full timer period.
     pub(super) fn on_resend_timeout(&mut self, cx: &mut impl Context<Self>) {
+        self.congestion.end_period(self.transactions.iter().flat_map(unanswered_prepares), &self.config);
         for transaction in &mut self.transactions {
+            let age = transaction.age;
+            transaction.age = if self.congestion.is_idle() { 0 } else { age.saturating_add(1) };
             if !core::mem::replace(&mut transaction.unanswered, true) {
                 continue;
             }
             let tx = TxId { coordinator: self.me, number: transaction.number };
+            let may_resend = |node, work: &W| self.congestion.may_resend(&[node], work.size_bytes(), age);
             if transaction.phase == Phase::Collecting {
-                send_prepare(tx, transaction, cx);
+                send_prepare(tx, transaction, may_resend, cx);
                 continue;
             }
             // `Overdue` only says that we are still waiting, so it need not wait for an fsync.
             cx.notify_immediate(Notice::Overdue { tx, awaited: transaction.branches.len() });
             match transaction.phase {
                 Phase::Decided(_) => send_decision(tx, transaction, cx),
-                Phase::OnePhase | Phase::Collecting => send_prepare(tx, transaction, cx),
+                Phase::OnePhase | Phase::Collecting => send_prepare(tx, transaction, may_resend, cx),
             }
         }
-        if !self.transactions.is_empty() {
+        if !self.transactions.is_empty() || !self.congestion.is_idle() {
             cx.set_timer(Timer::Resend, self.config.resend_interval);
         }
     }
 
     fn set_timers(&self, cx: &mut impl Context<Self>) {
         cx.set_timer(Timer::Votes, self.config.vote_timeout);
-        cx.set_timer(Timer::Resend, self.config.resend_interval);
+        // Otherwise the timer is still running, and setting it again could postpone its expiry for ever.
+        if self.congestion.is_idle() {
+            cx.set_timer(Timer::Resend, self.config.resend_interval);
+        }
     }
 
     /// The first transaction at number `from` or above that is still collecting votes.
@@ -190,11 +207,22 @@ impl<W: Payload> Coordinator<W> {
     }
 }
 
-/// Sends a prepare to every participant that has not voted. With `BeginInOrder`, a participant that is not to
-/// be asked yet gets an `Announce` instead (see `turns.rs`).
+/// The prepares that are sent and not answered, as `Congestion::end_period` takes them.
+fn unanswered_prepares<W: Payload>(
+    transaction: &Transaction<W>,
+) -> impl Iterator<Item = (Nodes, usize, u32)> {
+    let asked = transaction.branches.iter().filter(|branch| !transaction.unasked.contains(&branch.node));
+    asked.filter_map(|it| {
+        Some((Nodes::from_elem(it.node, 1), it.work.as_ref()?.size_bytes(), transaction.age))
+    })
+}
+
+/// Sends a prepare to every participant that has not voted, if `may_send` agrees. With `BeginInOrder`, a
+/// participant that is not to be asked yet gets an `Announce` instead (see `turns.rs`).
 pub(super) fn send_prepare<W: Payload>(
     tx: TxId,
     transaction: &Transaction<W>,
+    mut may_send: impl FnMut(NodeId, &W) -> bool,
     cx: &mut impl Context<Coordinator<W>>,
 ) {
     let peers: Nodes = transaction.branches.iter().map(|branch| branch.node).collect();
@@ -203,7 +231,9 @@ pub(super) fn send_prepare<W: Payload>(
             cx.send(branch.node, Message::Announce { tx });
             continue;
         }
-        let Some(work) = branch.work.clone() else { continue };
+        let Some(work) = branch.work.as_ref().filter(|work| may_send(branch.node, work)).cloned() else {
+            continue;
+        };
         let message = if transaction.phase == Phase::OnePhase {
             Message::OnePhase { tx, work }
         } else {

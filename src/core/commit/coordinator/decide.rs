@@ -32,6 +32,7 @@ impl<W: Payload> Coordinator<W> {
         branch.vote = Some(vote);
         if let Some(work) = branch.work.take() {
             self.bytes = self.bytes.saturating_sub(work.size_bytes());
+            self.congestion.on_vote(&[from], work.size_bytes(), transaction.age);
         }
         if vote == Vote::No {
             return self.abort(tx.number, cx);
@@ -93,7 +94,9 @@ impl<W: Payload> Coordinator<W> {
     fn cancel_unused_timers(&self, cx: &mut impl Context<Self>) {
         if self.transactions.is_empty() {
             cx.cancel_timer(Timer::Votes);
-            cx.cancel_timer(Timer::Resend);
+            if self.congestion.is_idle() {
+                cx.cancel_timer(Timer::Resend);
+            }
         }
     }
 
@@ -181,6 +184,9 @@ impl<W: Payload> Coordinator<W> {
         }
         if transaction.branches.iter().all(|branch| branch.node != from) {
             return reject(from, Rejection::NotAParticipant, cx);
+        }
+        for work in transaction.branches.iter().filter_map(|branch| branch.work.as_ref()) {
+            self.congestion.on_vote(&[from], work.size_bytes(), transaction.age);
         }
         drop_work(transaction, &mut self.bytes);
         cx.notify(match outcome {

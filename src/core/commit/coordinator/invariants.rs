@@ -89,7 +89,8 @@ fn check_turns<W>(transaction: &Transaction<W>) -> Result<(), &'static str> {
 #[cfg(feature = "serde")]
 crate::serial::deserialize_checked!(
     Coordinator<W: Payload> {
-        me, config, identified, next, reserved, transactions, bytes, journal, #[serde(default)] written_off
+        me, config, identified, next, reserved, transactions, bytes, journal, #[serde(default)] written_off,
+        #[serde(default)] congestion
     }
     |node| node.config.validate(node.me), node.check()
 );

@@ -9,6 +9,7 @@ impl<W: Permute + Clone> Permute for Coordinator<W> {
         self.journal.permute(by);
         self.written_off.permute(by);
         self.written_off.sort_unstable();
+        self.congestion.permute(by);
         for transaction in &mut self.transactions {
             transaction.unasked.permute(by);
             transaction.branches.permute(by);

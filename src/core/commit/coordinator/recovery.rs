@@ -150,6 +150,7 @@ impl<W: Payload> Coordinator<W> {
             journal_index: Some(index),
             unasked: Vec::new(),
             is_new_turn: false,
+            age: 0,
         };
         match self.transactions.binary_search_by_key(&number, |transaction| transaction.number) {
             Ok(at) => {

@@ -35,5 +35,6 @@ pub(super) fn ask_next<W: Payload>(
     transaction.vote_timer_expired = false;
     transaction.is_new_turn = true;
     transaction.unanswered = false;
-    send_prepare(tx, transaction, cx);
+    transaction.age = 0;
+    send_prepare(tx, transaction, |_, _| true, cx);
 }

@@ -2,8 +2,8 @@
 //! of a served resource), and a participant for each local resource.
 //!
 //! The host makes no protocol decisions. It maps each machine's records to its own part of the store (see
-//! `records.rs`), and acts as the network between the machines. Towards remote resources, it applies
-//! congestion control (see `congestion.rs`).
+//! `records.rs`), and acts as the network between the machines. It queues the transactions that an
+//! overloaded resource cannot take yet (see `backlog.rs`).
 //!
 //! **Local messages are delivered within the same step, before the sender's records are durable.** This is
 //! safe because all machines write through one ledger, in order. Whatever the receiver persists or emits
@@ -22,7 +22,7 @@ use alloc::vec::Vec;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::congestion::Congestion;
+use super::backlog::Backlog;
 use super::receipts::{Receipt, Receipts};
 use super::records::{AdapterCell, CATALOG, Catalog, MISPLACED, Part, RECEIPTS, Slot, Stored};
 use super::shape::{ShapeError, ShapeTracker};
@@ -141,9 +141,9 @@ pub trait Main<W: Work>:
         Vec::new()
     }
 
-    /// Whether `input` is the coordinator's resend timer.
-    fn is_resend_timer(_input: &InputOf<Self>) -> bool {
-        false
+    /// Whether the congestion window of `participant` admits another transaction.
+    fn has_room_at(&self, _participant: NodeId) -> bool {
+        true
     }
 }
 
@@ -184,8 +184,8 @@ impl<W: Work> Main<W> for Coordinator<W> {
         }
     }
 
-    fn is_resend_timer(input: &InputOf<Self>) -> bool {
-        matches!(input, Input::Timer(coordinator::Timer::Resend))
+    fn has_room_at(&self, participant: NodeId) -> bool {
+        self.admits(participant)
     }
 }
 
@@ -235,7 +235,7 @@ pub struct Host<W, M> {
     mail: VecDeque<Mail<W>>,
     /// The acknowledgements that we hold back until the resource has committed or aborted.
     delayed: BTreeMap<(Slot, TxId), Message<W>>,
-    congestion: Congestion<W>,
+    backlog: Backlog<W>,
     tick: Delay,
     is_draining: bool,
     /// The number in the last [`Notice::Unfinished`].
@@ -279,7 +279,7 @@ impl<W: Work, M: Main<W>> Host<W, M> {
             replicas: BTreeMap::new(),
             mail: VecDeque::new(),
             delayed: BTreeMap::new(),
-            congestion: Congestion::new(config),
+            backlog: Backlog::new(config),
             tick: config.resend_interval,
             is_draining: false,
             unfinished: None,
@@ -462,11 +462,11 @@ impl<W: Work, M: Main<W>> Host<W, M> {
 
     /// Begins the waiting transactions that fit into their windows now, and refuses those that cannot wait.
     fn serve_queues(&mut self, cx: &mut impl Context<Self>) {
-        while let Some(request) = self.congestion.pop_admitted() {
+        while let Some(request) = self.backlog.pop_admitted(|node| self.main.has_room_at(node)) {
             self.request(Request::Coordinator(request), cx);
             self.deliver_mail(cx);
         }
-        while let Some(id) = self.congestion.pop_refused() {
+        while let Some(id) = self.backlog.pop_refused() {
             let reason = coordinator::Refusal::Full;
             cx.notify(Notice::Coordinator(coordinator::Notice::Refused { id, reason }));
         }
@@ -478,7 +478,7 @@ impl<W: Work, M: Main<W>> Host<W, M> {
 
     fn notify_unfinished(&mut self, cx: &mut impl Context<Self>) {
         let locals = self.locals.iter().filter(|(slot, _)| !self.main.has_written_off(slot.node()));
-        let at_main = self.main.unfinished().saturating_add(self.congestion.waiting());
+        let at_main = self.main.unfinished().saturating_add(self.backlog.len());
         let count = locals.map(|(_, local)| local.in_flight()).fold(at_main, usize::max);
         if self.unfinished.replace(count) != Some(count) {
             cx.notify(Notice::Unfinished(count));
@@ -503,8 +503,6 @@ impl<W: Work, M: Main<W>> Host<W, M> {
             cx.notify(Notice::LacksVote(tx, node));
         }
         let class = class_of::<W, M>(&input);
-        let is_resend = M::is_resend_timer(&input);
-        let congestion = &mut self.congestion;
         let replicas = &self.replicas;
         let mail = &mut self.mail;
         let emit = |effect: EffectOf<M>, cx: &mut C| match effect {
@@ -519,7 +517,6 @@ impl<W: Work, M: Main<W>> Host<W, M> {
             }
             Effect::Send { to, message, release } => match Slot::of(to) {
                 Some(slot) => mail.push_back(Mail::To(slot, message)),
-                None if !congestion.try_send(to, &message, is_resend) => {}
                 None => address(replicas, to, message, |to, message| {
                     cx.emit(Effect::Send { to, message, release });
                 }),
@@ -536,9 +533,6 @@ impl<W: Work, M: Main<W>> Host<W, M> {
         // Hide the message size limit from the machine, because work for a local resource is never sent. For
         // remote work, the driver has checked at startup that `max_work_bytes` fits in a message.
         self.main.step(input, &mut cx.with_encoding(|message| message).without_message_limit());
-        if is_resend {
-            self.congestion.end_resend_period();
-        }
     }
 
     /// Steps a local participant. If it is not running, because its resource is not configured or is written
@@ -617,19 +611,18 @@ impl<W: Work, M: Main<W>> Machine for Host<W, M> {
             }
             Input::Message { from, message } => {
                 let from = self.replicas.get(&from).copied().unwrap_or(from);
-                self.congestion.on_message(from, &message);
                 self.note_shape(Slot::MAIN, &message, cx);
                 self.step_main(Input::Message { from, message }, cx);
             }
             Input::Timer(Timer::Main(timer)) => self.step_main(Input::Timer(timer), cx),
             Input::Timer(Timer::Local(slot, timer)) => self.step_local(slot, Input::Timer(timer), cx),
             Input::Request(Request::Coordinator(request)) => {
-                if let Some(admitted) = self.congestion.admit(request) {
+                if let Some(admitted) = self.backlog.admit(request, |node| self.main.has_room_at(node)) {
                     self.request(Request::Coordinator(admitted), cx);
                 }
             }
             Input::Request(request) => self.request(request, cx),
-            Input::Timer(Timer::Tick) => self.congestion.on_tick(),
+            Input::Timer(Timer::Tick) => self.backlog.on_tick(),
             Input::Loaded { .. } => {}
         }
         self.deliver_mail(cx);

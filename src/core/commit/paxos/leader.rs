@@ -17,6 +17,7 @@ use super::config::{Config, ConfigError, Member, Role};
 use super::message::Message;
 use crate::Payload;
 use crate::commit::Rejection;
+use crate::commit::congestion::Congestion;
 use crate::commit::coordinator::Cell;
 use crate::commit::ids::{Nodes, Outcome, TxId, Vote};
 use crate::durable::Identity;
@@ -51,6 +52,7 @@ pub struct Leader<W> {
     /// The total size of all work in `transactions`, in bytes.
     bytes: usize,
     armed: Armed,
+    congestion: Congestion,
 }
 
 /// A transaction that this leader still tracks, because it is undecided or acknowledgements are missing.
@@ -69,6 +71,9 @@ struct Transaction<W> {
     phase_timer_expired: bool,
     /// Whether [`Timer::Resend`] has fired since the phase began. If so, each further expiry retransmits.
     unanswered: bool,
+    /// The age of the prepares (see `congestion.rs`).
+    #[cfg_attr(feature = "serde", serde(default))]
+    age: u32,
 }
 
 /// One resource manager, and the state of its Paxos instance.
@@ -142,6 +147,7 @@ impl<W: Payload> Leader<W> {
             transactions: Vec::new(),
             bytes: 0,
             armed: Armed::default(),
+            congestion: Congestion::default(),
         })
     }
 
@@ -162,7 +168,10 @@ impl<W: Payload> Leader<W> {
             Message::Acknowledge { heuristic_outcome, .. } => {
                 self.on_acknowledge(from, tx, heuristic_outcome, cx);
             }
-            Message::Inquire { managers, .. } => self.on_inquire(from, tx, &managers, cx),
+            Message::Inquire { managers, .. } => {
+                self.congestion.on_message(&managers);
+                self.on_inquire(from, tx, &managers, cx);
+            }
             Message::Prepare { .. }
             | Message::Vote { .. }
             | Message::Phase1a { .. }
@@ -245,6 +254,14 @@ impl<W> Transaction<W> {
     fn set_phase(&mut self, phase: Phase) {
         self.phase = phase;
         (self.phase_timer_expired, self.unanswered) = (false, false);
+    }
+}
+
+impl<W: Payload> Transaction<W> {
+    /// The size of the work in the prepares. It is 0 once ballot 0 is over.
+    fn work_bytes(&self) -> usize {
+        let works = self.branches.iter().filter_map(|branch| branch.work.as_ref());
+        works.map(W::size_bytes).fold(0, usize::saturating_add)
     }
 }
 
@@ -351,6 +368,7 @@ impl<W: Permute> Permute for Leader<W> {
             *set = to;
         };
         self.me.permute(by);
+        self.congestion.permute(by);
         for transaction in &mut self.transactions {
             transaction.tx.permute(by);
             if let Phase::Promising { by, .. } | Phase::Proposing { by, .. } = &mut transaction.phase {

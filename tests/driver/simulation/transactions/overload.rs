@@ -19,6 +19,7 @@ pub(super) fn assert_recovered(report: &Report) {
 
 fn assert_serves_its_capacity(load: Load) {
     load.check(|report| {
+        eprintln!("TMP double {report:?}");
         assert!(report.commits_per_second() >= 0.75 * f64::from(CAPACITY), "{report:?}");
         assert!(report.errors().any(|error| matches!(error, Error::Busy)), "{report:?}");
     });
@@ -63,11 +64,60 @@ fn forwarded_transactions_commit_under_overload() {
     });
 }
 
+pub(super) fn assert_keeps_its_goodput(report: &Report) {
+    eprintln!("TMP {report:?}");
+    assert!(report.commits_per_second() >= 0.85 * f64::from(CAPACITY), "{report:?}");
+}
+
+#[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
+fn slow_local_resources_serve_their_capacity() {
+    Load { is_local: true, ..Load::SLOW_RESOURCES }.check(assert_keeps_its_goodput);
+}
+
+#[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
+fn slow_served_resources_serve_their_capacity() {
+    Load::SLOW_RESOURCES.check(assert_keeps_its_goodput);
+}
+
+#[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
+fn slow_local_resources_recover_from_a_burst() {
+    let load = Load { per_second: CAPACITY / 2, duration: 30 * SECOND, ..Load::SLOW_RESOURCES };
+    Load { is_local: true, mishap: Mishap::Burst(5 * CAPACITY), ..load }.check(assert_recovered);
+}
+
+/// Neither the links nor the resources are a bottleneck.
+const HEALTHY: Load =
+    Load { call_time: Duration::ZERO, duration: Duration::from_secs(30), ..Load::SLOW_RESOURCES };
+
+#[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
+fn a_burst_over_long_links_is_not_throttled() {
+    let load = Load { round_trip: Duration::from_millis(160), duration: 8 * SECOND, ..HEALTHY };
+    Load { mishap: Mishap::Burst(2000), ..load }.check(|report| {
+        assert_eq!(report.last_start_slower_than(SECOND), Duration::ZERO, "{report:?}");
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
+fn slow_fsyncs_fail_no_transaction() {
+    for is_local in [false, true] {
+        let mishap = Mishap::SlowDisks(Duration::from_millis(600));
+        Load { per_second: 50, is_local, mishap, ..HEALTHY }.check(|report| {
+            eprintln!("TMP fsync {report:?}");
+            assert_eq!(report.errors().count(), 0, "{report:?}");
+        });
+    }
+}
+
 /// With presumed commit there are no acknowledgements, so the late votes are all that the coordinator sees.
 #[test]
 fn slow_prepares_on_a_free_link_are_not_throttled() {
     let prepare_time = 4 * SECOND;
-    let load = Load { per_second: 2, prepare_time, mode: Mode::PresumedCommit, ..Load::HALF };
+    let load = Load { per_second: 10, prepare_time, mode: Mode::PresumedCommit, ..Load::HALF };
     load.check(move |report| {
         assert_eq!(report.last_start_slower_than(2 * prepare_time + SECOND), Duration::ZERO, "{report:?}");
     });

@@ -54,6 +54,7 @@ impl<W: Payload> Leader<W> {
             branches,
             phase_timer_expired: false,
             unanswered: false,
+            age: 0,
         });
         cx.notify(Notice::TookOver { tx });
         self.begin_ballot(tx, cx);

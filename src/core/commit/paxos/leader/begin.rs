@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::{Branch, Leader, Notice, Phase, Refusal, Timer, Transaction};
 use crate::Payload;
-use crate::commit::ids::TxId;
+use crate::commit::ids::{Nodes, TxId};
 use crate::commit::paxos::ballot::Votes;
 use crate::commit::paxos::message::Message;
 use crate::id::{NodeId, RequestId};
@@ -37,7 +37,9 @@ impl<W: Payload> Leader<W> {
             branches: branches.into_iter().map(branch).collect(),
             phase_timer_expired: false,
             unanswered: false,
+            age: 0,
         };
+        self.congestion.on_begin(&transaction.managers(), bytes);
         cx.notify(Notice::Begun { id, tx });
         send_prepare(&transaction, cx);
         self.bytes = self.bytes.saturating_add(bytes);
@@ -55,7 +57,12 @@ impl<W: Payload> Leader<W> {
         if !branches.iter().all(|(_, work)| cx.can_encode(&|| prepare(work))) {
             return Err(Refusal::Unreadable);
         }
-        if self.has_room(true) { Ok(bytes) } else { Err(Refusal::Full) }
+        let managers: Nodes = branches.iter().map(|(node, _)| *node).collect();
+        if self.has_room(true) && self.congestion.has_room(&managers) {
+            Ok(bytes)
+        } else {
+            Err(Refusal::Full)
+        }
     }
 
     pub(super) fn cancel(&mut self, id: RequestId, tx: TxId, cx: &mut impl Context<Self>) {
@@ -72,7 +79,7 @@ impl<W: Payload> Leader<W> {
         let any = |wanted: fn(&Phase) -> bool| self.transactions.iter().any(|it| wanted(&it.phase));
         let votes = any(|phase| *phase == Phase::Voting);
         let ballot = any(|phase| !matches!(phase, Phase::Voting | Phase::Decided(_)));
-        let resend = any(|phase| !matches!(phase, Phase::Preempted { .. }));
+        let resend = any(|phase| !matches!(phase, Phase::Preempted { .. })) || !self.congestion.is_idle();
         let common = &self.config.commit;
         if votes && !self.armed.votes {
             self.armed.votes = true;
@@ -91,7 +98,12 @@ impl<W: Payload> Leader<W> {
     /// Retransmits the messages that have been unanswered for at least a full timer period.
     pub(super) fn on_resend_timeout(&mut self, cx: &mut impl Context<Self>) {
         self.armed.resend = false;
+        let voting = self.transactions.iter().filter(|transaction| transaction.phase == Phase::Voting);
+        self.congestion
+            .end_period(voting.map(|it| (it.managers(), it.work_bytes(), it.age)), &self.config.commit);
         for transaction in &mut self.transactions {
+            let age = transaction.age;
+            transaction.age = if self.congestion.is_idle() { 0 } else { age.saturating_add(1) };
             if !core::mem::replace(&mut transaction.unanswered, true) {
                 continue;
             }
@@ -101,7 +113,11 @@ impl<W: Payload> Leader<W> {
                 acceptors.filter(move |(slot, _)| !by.contains(*slot)).map(|(_, node)| *node)
             };
             match transaction.phase {
-                Phase::Voting => send_prepare(transaction, cx),
+                Phase::Voting => {
+                    if self.congestion.may_resend(&transaction.managers(), transaction.work_bytes(), age) {
+                        send_prepare(transaction, cx);
+                    }
+                }
                 Phase::Promising { ballot, by } => {
                     let managers = transaction.managers();
                     for acceptor in silent(by) {

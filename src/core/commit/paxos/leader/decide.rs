@@ -14,6 +14,12 @@ impl<W: Payload> Leader<W> {
     /// Announces the outcome that a majority of the acceptors has chosen. We need not persist it, because any
     /// leader can learn it from the acceptors.
     pub(super) fn decide(&mut self, tx: TxId, outcome: Outcome, cx: &mut impl Context<Self>) {
+        if !self.congestion.is_idle()
+            && let Some(voted) = self.position(tx).and_then(|at| self.transactions.get(at))
+            && voted.phase == Phase::Voting
+        {
+            self.congestion.on_vote(&voted.managers(), voted.work_bytes(), voted.age);
+        }
         let Some(mut transaction) = self.remove(tx) else { return };
         transaction.set_phase(Phase::Decided(outcome));
         // Drop the resource managers that need no decision: one that voted read-only has nothing to do, and

@@ -107,6 +107,8 @@ impl<W: Payload> Leader<W> {
 
 #[cfg(feature = "serde")]
 crate::serial::deserialize_checked!(
-    Leader<W: Payload> { me, rank, config, identified, next, reserved, transactions, bytes, armed }
+    Leader<W: Payload> {
+        me, rank, config, identified, next, reserved, transactions, bytes, armed, #[serde(default)] congestion
+    }
     |node| node.config.validate(node.me, super::Role::Leader), node.check()
 );

@@ -7,8 +7,8 @@ use quorate::driver::transactions::Transactions;
 use quorate::testing::simulation::Simulation;
 
 use super::{ALL, Bank, Transfer};
-use crate::transactions::overload::assert_recovered;
 use crate::transactions::overload::load::{CAPACITY, Load, Mishap, WORK_BYTES};
+use crate::transactions::overload::{assert_keeps_its_goodput, assert_recovered};
 
 /// The time after the burst from which each new transfer must commit.
 const RECOVERY: Duration = Duration::from_secs(30);
@@ -30,6 +30,21 @@ fn the_links_to_served_resources_recover_from_a_burst() {
             ..Load::HALF
         };
         assert_recovered(&load.run(sim).await);
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
+fn slow_resources_keep_their_goodput_in_lasting_overload() {
+    Simulation::new(0..4).run(async |sim| {
+        let load = Load {
+            per_second: sim.vary("per_second", Load::SLOW_RESOURCES.per_second, &[2 * CAPACITY]),
+            is_local: sim.vary("local", false, &[true]),
+            has_parallel_prepares: sim.vary("parallel_prepares", false, &[true]),
+            is_replicated: cfg!(feature = "raft") && sim.vary("replicated", false, &[true]),
+            ..Load::SLOW_RESOURCES
+        };
+        assert_keeps_its_goodput(&load.run(sim).await);
     });
 }
 

@@ -1,0 +1,206 @@
+//! The plain machines of the three protocols in an event loop, over links that are the bottleneck.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate::commit::{self, Mode, Outcome, Vote, coordinator, participant, paxos, tcc};
+use quorate::either::{Either, Notice};
+use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::machine::Machine;
+use quorate::node::{TypedAction, TypedNode};
+use quorate::time::Time;
+
+type Work = Vec<u8>;
+type Branches = Vec<(NodeId, Work)>;
+
+const CLUSTER: ClusterId = ClusterId(1);
+/// The coordinator, and its two participants.
+const NODES: [NodeId; 3] = [NodeId(0), NodeId(1), NodeId(2)];
+const WORK_BYTES: usize = 5000;
+/// A link needs this long for a prepare, and a hundredth of it for any other message.
+const PREPARE_MICROS: u64 = 40_000;
+/// The transactions that the links carry in a second.
+const CAPACITY: u64 = 24;
+const BURST_SECOND: u64 = 5;
+
+/// The arrivals in each second, and the further ones at `BURST_SECOND`.
+#[derive(Clone, Copy, Debug)]
+struct Load {
+    per_second: u64,
+    burst: u64,
+    seconds: u64,
+}
+
+/// What the event loop needs to know about a protocol.
+struct Protocol<M: Machine> {
+    machines: Vec<M>,
+    begin: fn(RequestId, Branches) -> M::Request,
+    is_prepare: fn(&M::Message) -> bool,
+    is_commit: fn(&M::Notice) -> bool,
+    /// The answer of a participant's application, which always votes yes.
+    answer: fn(M::Notice) -> Option<M::Request>,
+}
+
+impl<M: Machine<Cell: Clone, Entry: Clone>> Protocol<M> {
+    /// Returns the commits of each second. The links have unbounded queues.
+    fn run(self, load: Load) -> Vec<u64> {
+        let numbered = (0..).zip(self.machines);
+        let mut nodes = Vec::from_iter(numbered.map(|(id, machine)| TypedNode::new(NodeId(id), machine, id)));
+        let mut free_at = BTreeMap::new();
+        let mut in_flight = BTreeMap::new();
+        let mut commits = vec![0; usize::try_from(load.seconds).unwrap()];
+        let mut begun = 0;
+        for micros in (0..load.seconds * 1_000_000).step_by(10_000) {
+            let now = Time::ZERO.after(Duration::from_micros(micros));
+            let second = micros / 1_000_000;
+            let burst = if second >= BURST_SECOND { load.burst } else { 0 };
+            while begun < micros * load.per_second / 1_000_000 + burst {
+                begun += 1;
+                let branches = NODES[1..].iter().map(|node| (*node, vec![0; WORK_BYTES])).collect();
+                nodes[0].request((self.begin)(RequestId(begun), branches), now);
+            }
+            let later = in_flight.split_off(&(micros, NodeId(0), NodeId(0)));
+            for ((_, from, to), message) in std::mem::replace(&mut in_flight, later) {
+                assert!(nodes[usize::try_from(to.0).unwrap()].receive(from, None, message, now));
+            }
+            for (from, node) in (0..).map(NodeId).zip(&mut nodes) {
+                while let Some(action) = node.poll(now) {
+                    match action {
+                        TypedAction::Write(records) => node.written(records),
+                        TypedAction::Send { to, message, .. } => {
+                            let cost = PREPARE_MICROS / if (self.is_prepare)(&message) { 1 } else { 100 };
+                            let arrival = free_at.entry((from, to)).or_insert(0);
+                            *arrival = micros.max(*arrival) + cost;
+                            in_flight.insert((*arrival, from, to), message);
+                        }
+                        TypedAction::Notify(notice) if (self.is_commit)(&notice) => {
+                            commits[usize::try_from(second).unwrap()] += 1;
+                        }
+                        TypedAction::Notify(notice) => {
+                            (self.answer)(notice).into_iter().for_each(|it| node.request(it, now));
+                        }
+                        _ => {}
+                    }
+                }
+            }
+        }
+        commits
+    }
+}
+
+const fn vote_yes(notice: &participant::Notice<Work>) -> Option<participant::Request> {
+    use participant::{Notice, Request};
+
+    match *notice {
+        Notice::Prepare { tx, .. } => Some(Request::Vote { tx, vote: Vote::Yes }),
+        Notice::Commit { tx, .. } | Notice::Abort { tx, .. } => Some(Request::Done { tx }),
+        _ => None,
+    }
+}
+
+const fn is_commit<R>(notice: &Notice<coordinator::Notice, R>) -> bool {
+    matches!(notice, Notice::Left(coordinator::Notice::Decided { outcome: Outcome::Commit, .. }))
+}
+
+fn two_phase_commit(load: Load) -> Vec<u64> {
+    let config = Arc::new(commit::Config::new(CLUSTER, NODES));
+    let [first, second, third] = NODES.map(|me| commit::Member { me, config: Arc::clone(&config) });
+    let mut machines = vec![Either::Left(commit::Coordinator::<Work>::new(first).unwrap())];
+    machines.extend([second, third].map(|it| Either::Right(commit::Participant::new(it).unwrap())));
+    let protocol = Protocol {
+        machines,
+        begin: |id, branches| {
+            Either::Left(coordinator::Request::Begin { id, mode: Mode::PresumedAbort, branches })
+        },
+        is_prepare: |message| matches!(message, commit::Message::Prepare { .. }),
+        is_commit,
+        answer: |notice| match notice {
+            Notice::Right(notice) => vote_yes(&notice).map(Either::Right),
+            _ => None,
+        },
+    };
+    protocol.run(load)
+}
+
+fn try_confirm_cancel(load: Load) -> Vec<u64> {
+    use tcc::service::{Notice::Cancel, Notice::Confirm, Notice::Try, Request};
+
+    let config = Arc::new(tcc::Config::new(CLUSTER, NODES));
+    let [first, second, third] = NODES.map(|me| tcc::Member { me, config: Arc::clone(&config) });
+    let mut machines = vec![Either::Left(tcc::Coordinator::<Work>::new(first).unwrap())];
+    machines.extend([second, third].map(|it| Either::Right(tcc::Service::new(it).unwrap())));
+    let protocol = Protocol {
+        machines,
+        begin: |id, branches| Either::Left(tcc::coordinator::Request::Begin { id, branches }),
+        is_prepare: |message| matches!(message, tcc::Message::Try { .. }),
+        is_commit,
+        answer: |notice| match notice {
+            Notice::Right(Try { tx, .. }) => Some(Either::Right(Request::Reserved { tx })),
+            Notice::Right(Confirm { tx, .. } | Cancel { tx, .. }) => {
+                Some(Either::Right(Request::Done { tx }))
+            }
+            _ => None,
+        },
+    };
+    protocol.run(load)
+}
+
+fn paxos_commit(load: Load) -> Vec<u64> {
+    use paxos::{Acceptor, Leader, ResourceManager, leader};
+
+    let [first, managers @ ..] = NODES;
+    let acceptors = [3, 4, 5].map(NodeId);
+    let config = Arc::new(paxos::Config::new(CLUSTER, [first], acceptors, managers));
+    let member = |me| paxos::Member { me, config: Arc::clone(&config) };
+    let mut machines = vec![Either::Left(Leader::<Work>::new(member(first)).unwrap())];
+    machines
+        .extend(managers.map(|me| Either::Right(Either::Left(ResourceManager::new(member(me)).unwrap()))));
+    machines.extend(acceptors.map(|me| Either::Right(Either::Right(Acceptor::new(member(me)).unwrap()))));
+    let protocol = Protocol {
+        machines,
+        begin: |id, branches| Either::Left(leader::Request::Begin { id, branches }),
+        is_prepare: |message| matches!(message, paxos::Message::Prepare { .. }),
+        is_commit: |notice| {
+            matches!(notice, Notice::Left(leader::Notice::Decided { outcome: Outcome::Commit, .. }))
+        },
+        answer: |notice| match notice {
+            Notice::Right(Notice::Left(notice)) => {
+                vote_yes(&notice).map(|it| Either::Right(Either::Left(it)))
+            }
+            _ => None,
+        },
+    };
+    protocol.run(load)
+}
+
+/// Checks that each protocol commits at least `least` transactions in the ten seconds from `second` on.
+fn assert_commits(load: Load, second: usize, least: u64) {
+    for protocol in [two_phase_commit, try_confirm_cancel, paxos_commit] {
+        let commits = protocol(load);
+        eprintln!("TMP {load:?} {:?}", Vec::from_iter(commits.chunks(5).map(|it| it.iter().sum::<u64>())));
+        for period in commits[second..].chunks_exact(10) {
+            assert!(period.iter().sum::<u64>() >= least, "{commits:?}");
+        }
+    }
+}
+
+#[test]
+fn the_plain_machines_recover_from_a_burst() {
+    for seconds_of_work in [5, 8] {
+        let load = Load { per_second: CAPACITY / 2, burst: seconds_of_work * CAPACITY, seconds: 45 };
+        assert_commits(load, 25, 10 * load.per_second * 95 / 100);
+    }
+}
+
+/// All transactions abort until the links have carried the burst.
+#[test]
+fn the_plain_machines_recover_once_a_huge_burst_has_drained() {
+    let load = Load { per_second: CAPACITY / 2, burst: 20 * CAPACITY, seconds: 65 };
+    assert_commits(load, 45, 10 * load.per_second * 95 / 100);
+}
+
+#[test]
+fn the_plain_machines_serve_their_capacity_at_twice_the_load() {
+    assert_commits(Load { per_second: 2 * CAPACITY, burst: 0, seconds: 70 }, 40, 10 * CAPACITY * 9 / 10);
+}
