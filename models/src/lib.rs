@@ -45,6 +45,8 @@ pub mod events;
 pub mod generated;
 #[cfg(feature = "leaderless")]
 pub mod leaderless;
+#[cfg(any(feature = "commit", feature = "paxos-commit", feature = "tcc"))]
+mod new_disk;
 #[cfg(feature = "paxos-commit")]
 pub mod paxos_commit;
 #[cfg(any(feature = "commit-on-raft", feature = "events", feature = "saga"))]

@@ -57,6 +57,9 @@ pub(crate) const APPLICATION_ON_RAFT: &[Waiver] = shared![FrozenClock, Oversized
 /// For worlds that begin once the records of the first start are durable.
 pub(crate) const STARTED: &[Waiver] = own![FirstStart];
 
+/// Both `BURSTY` and `STARTED`.
+pub(crate) const BURSTY_STARTED: &[Waiver] = own![OversizedSteps, FirstStart];
+
 /// Implements `Permute` as no change, for types whose worlds claim no symmetry.
 macro_rules! without_symmetry {
     ($($name:ty),+) => {$(

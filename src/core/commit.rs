@@ -40,6 +40,13 @@
 //! off](coordinator::Request::WriteOff), and gets a report of the affected transactions. If the participant
 //! does return, its inquiries are answered with ["written off"](participant::Notice::WrittenOff).
 //!
+//! # A coordinator that has lost its disk
+//! Its replacement needs a new node id. Under the old one it knows no outcome of its predecessor, and presumes
+//! none, so those transactions stay in doubt until an operator resolves them. A participant that has worked
+//! for the predecessor refuses its prepares, and it then reports
+//! [`StoreReplaced`](coordinator::Notice::StoreReplaced). The same holds for TCC. In Paxos Commit, any leader
+//! still finishes the old transactions.
+//!
 //! # What is durable before it is sent
 //! | | presumed abort | presumed commit |
 //! |---|---|---|
@@ -142,6 +149,7 @@
 // | file | concern | source |
 // |---|---|---|
 // | `ids.rs` | transaction ids; outcomes, votes, modes | R\*, 3 and 4 |
+// | `series.rs` | the range of transaction numbers that belongs to one store | |
 // | `message.rs` | messages between nodes | |
 // | `config.rs` | members, timeouts, and all limits | |
 // | `congestion.rs` | the limit on prepares in flight, and on their retransmission | |
@@ -172,6 +180,7 @@ mod message;
 pub mod participant;
 pub mod paxos;
 mod rejection;
+mod series;
 pub mod tcc;
 
 use crate::Payload;

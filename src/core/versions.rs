@@ -59,6 +59,11 @@ table! {
     8 SHAPES "Changes and states with the shape of their values."
 }
 
+table! {
+    no_capabilities_of_transactions_collide: Capabilities, of_family;
+    8 OTHER_STORES "`OtherStore`, in all three protocols, and the refusal `StoreReplaced`."
+}
+
 const fn of_family(number: u32) -> Capabilities {
     FAMILY_SETS.union(Capabilities::bit(number))
 }

@@ -69,7 +69,9 @@ use waiters::{Waiter, Waiters};
 pub use crate::commit::coordinator::WriteOff;
 pub use crate::commit::{Outcome, TxId, Vote};
 #[doc(inline)]
-pub use crate::internal::commit::{BranchEnded, BranchId, Error, Event, InvalidBranchId, Status};
+pub use crate::internal::commit::{
+    BranchEnded, BranchId, Error, Event, InvalidBranchId, OutdatedStore, Status,
+};
 pub use crate::wire::SelfDescribing;
 pub use finished::discard_finished_work;
 pub use resource::{Resource, ResourceError};

@@ -9,6 +9,7 @@ use quorate::commit::Vote;
 use quorate::id::NodeId;
 
 use super::{CommitSpec, Expect, PlannedTransaction};
+use crate::new_disk;
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::world::Limits;
 
@@ -62,6 +63,7 @@ pub fn protocol() -> Protocol {
         .world("recorded", "prepares that are recorded, fail, or are interrupted by a crash", recorded)
         .world("in-order", "participants that prepare one after the other, presumed commit", in_order)
         .standard("overtaken", "later transactions that finish while one waits for its turn", overtaken)
+        .world("new-disk", new_disk::VARIES, new_disk::setup::<new_disk::TwoPhase>)
         .world("late", "messages that arrive after the transaction finished", late)
         .world(
             "in-a-row-one-phase",

@@ -5,6 +5,7 @@ use quorate::commit::Vote;
 
 use super::PaxosCommitSpec;
 use super::liveness::BALLOTS;
+use crate::new_disk;
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::world::Limits;
 
@@ -21,6 +22,7 @@ pub fn protocol() -> Protocol {
         .world("late-reports", "delayed reports of old ballots", late_reports)
         .standard("majority-first", "votes sent to a majority at first", majority_first)
         .standard("forgetting", "resends, inquiries of acceptors, and forgetting", forgetting)
+        .world("new-disk", new_disk::VARIES, new_disk::setup::<new_disk::PaxosCommit>)
         .liveness("majority", "one of three acceptors has failed for good", a_majority)
 }
 

@@ -4,6 +4,7 @@
 //! most messages in flight, crashes and duplicates.
 
 use super::TccSpec;
+use crate::new_disk;
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::world::Limits;
 
@@ -17,6 +18,7 @@ pub fn protocol() -> Protocol {
         .world("failing", "a service that fails to carry out decisions, with operators", failing)
         .world("expiring", "reservations that expire", expiring)
         .world("tombstones", "more finished transactions than tombstones", tombstones)
+        .world("new-disk", new_disk::VARIES, new_disk::setup::<new_disk::Tcc>)
         .liveness("settles", "one transaction, with lost messages and crashes", settles)
         .simulated(TccSpec::sampled)
 }

@@ -20,12 +20,13 @@ use super::config::{Config, ConfigError, Member};
 use super::congestion::Congestion;
 use super::ids::{Mode, Outcome, TxId, Vote};
 use super::message::Message;
+use super::series::Series;
 use super::{Payload, Rejection};
 use crate::durable::{Identity, Journal};
 use crate::id::NodeId;
 use crate::machine::{Capabilities, Context, Input, InputOf, Machine};
 use crate::shared::Shared;
-use crate::versions::{ANNOUNCEMENTS, WRITE_OFFS};
+use crate::versions::{ANNOUNCEMENTS, OTHER_STORES, WRITE_OFFS};
 
 pub use api::{Notice, Refusal, Request, Timer};
 pub(super) use recovery::read_reserved_number;
@@ -45,7 +46,7 @@ pub struct Coordinator<W> {
     /// The number of the next transaction. Invariant: `next <= reserved + 1`.
     next: u64,
     /// The highest transaction number that we have reserved on disk. After a crash, numbering continues above
-    /// it, so no number is used twice.
+    /// it, so no number is used twice. Unless it is 0, it also determines the store's series (see `series.rs`).
     reserved: u64,
     /// The transactions that we still track, sorted by number.
     transactions: VecDeque<Transaction<W>>,
@@ -55,6 +56,10 @@ pub struct Coordinator<W> {
     /// The participants that an operator has declared lost for good, sorted by node id (see `write_off.rs`).
     written_off: Vec<WriteOff>,
     congestion: Congestion,
+    /// Whether a participant has refused this store since the last restart.
+    is_refused: bool,
+    /// Whether all participants live in the same store, so that a new one needs no random series.
+    is_standalone: bool,
 }
 
 /// A transaction that the coordinator still tracks, because it is undecided or acknowledgements are missing.
@@ -131,6 +136,8 @@ impl<W: Payload> Coordinator<W> {
             journal: Journal::default(),
             written_off: Vec::new(),
             congestion: Congestion::default(),
+            is_refused: false,
+            is_standalone: false,
         })
     }
 
@@ -145,7 +152,8 @@ impl<W: Payload> Coordinator<W> {
         if tx.coordinator != self.me {
             return reject(from, Rejection::WrongCoordinator, cx);
         }
-        if tx.number == 0 || tx.number >= self.next {
+        // This also keeps us from presuming an outcome for a transaction of an earlier store with our id.
+        if tx.number <= self.series().base() || tx.number >= self.next {
             return reject(from, Rejection::NeverBegun, cx);
         }
         self.congestion.on_message(&[from]);
@@ -157,6 +165,7 @@ impl<W: Payload> Coordinator<W> {
             Message::Inquire { .. } if self.is_written_off(from) => cx.send(from, Message::WrittenOff { tx }),
             Message::Inquire { mode, .. } => self.on_inquire(from, tx, mode, cx),
             Message::Answer { outcome, .. } => self.on_answer(from, tx, outcome, cx),
+            Message::OtherStore { .. } => self.on_other_store(from, tx, cx),
             Message::Prepare { .. }
             | Message::OnePhase { .. }
             | Message::Decision { .. }
@@ -177,6 +186,24 @@ impl<W: Payload> Coordinator<W> {
         }
     }
 
+    const fn series(&self) -> Series {
+        Series::of(self.reserved)
+    }
+
+    /// Whether a member that names `tx` proves that this store has lost records. A number of another series
+    /// only shows that there are two stores, and ours may be the original.
+    #[cfg(feature = "wire")]
+    pub(in crate::commit) fn is_outdated_by(&self, from: NodeId, tx: TxId) -> bool {
+        let is_ours =
+            tx.coordinator == self.me && (self.reserved == 0 || Series::of(tx.number) == self.series());
+        is_ours && tx.number >= self.next && self.config.is_member(from)
+    }
+
+    #[cfg(feature = "wire")]
+    pub(in crate::commit) const fn set_standalone(&mut self) {
+        self.is_standalone = true;
+    }
+
     const fn tx(&self, number: u64) -> TxId {
         TxId { coordinator: self.me, number }
     }
@@ -191,7 +218,7 @@ impl<W: Payload> Machine for Coordinator<W> {
     type Entry = Entry;
     type Notice = Notice;
 
-    const CAPABILITIES: Capabilities = WRITE_OFFS.union(ANNOUNCEMENTS);
+    const CAPABILITIES: Capabilities = WRITE_OFFS.union(ANNOUNCEMENTS).union(OTHER_STORES);
 
     fn for_peer(message: Message<W>, peer: Capabilities) -> Option<Message<W>> {
         let needed = match message {
@@ -254,7 +281,7 @@ impl<W: Payload> Coordinator<W> {
         self.me
     }
 
-    /// The number of the next transaction.
+    /// The number of the next transaction. Before the first one it is 1, whatever number that one will get.
     #[must_use]
     pub const fn next_number(&self) -> u64 {
         self.next

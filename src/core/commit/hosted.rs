@@ -16,11 +16,12 @@
 
 // | file | concern |
 // |---|---|
-// | `host.rs`, `records.rs` | several machines on one store |
+// | `host.rs`, `role.rs`, `records.rs` | several machines on one store |
 // | `finished.rs`, `shape.rs` | upgrades that change the work's type: discarding finished work, and checking unfinished work |
 // | `dispatcher.rs`, `worker.rs` | calls to the resources, their queues, and the scan |
 // | `receipts.rs` | text that a resource stores with its yes vote, and gets back at commit or abort |
 // | `survey.rs` | finding branches that another coordinator's store has left prepared |
+// | `first_scan.rs` | after a restart, looking for proof that the store is an older copy |
 // | `admission.rs` | the limit on prepared branches |
 // | `backlog.rs` | transactions that wait for the coordinator's congestion window |
 // | `prepares.rs` | the limit on running prepares, and how it is shared between sets of resources |
@@ -32,11 +33,13 @@ mod backlog;
 mod branch;
 mod dispatcher;
 mod finished;
+mod first_scan;
 mod host;
 mod prepares;
 mod receipts;
 mod records;
 mod reports;
+mod role;
 mod roster;
 mod shape;
 mod survey;
@@ -46,10 +49,11 @@ mod worker;
 pub use branch::{BranchId, InvalidBranchId, Owner, ReceiptCarrier};
 pub use dispatcher::{Action, AfterReport, CallLimits, Dispatcher};
 pub use finished::discard_finished;
-pub use host::{Cell, Entry, Host, Main, Notice, Request, Timer, Work};
+pub use host::{Cell, Entry, Host, Notice, Request, Timer, Work};
 pub use receipts::Receipt;
 pub use records::{AdapterCell, Catalog, Slot, Stored};
-pub use reports::{BranchEnded, CallFailure, Error, Event, Status};
+pub use reports::{BranchEnded, CallFailure, Error, Event, OutdatedStore, Status};
+pub use role::Main;
 pub use roster::Roster;
 pub use shape::ShapeError;
 pub use waiters::Answer;

@@ -15,7 +15,11 @@ use crate::id::{NodeId, no_nodes_inside};
 pub struct TxId {
     /// The coordinator that began it.
     pub coordinator: NodeId,
-    /// Its number at that coordinator: ascending from 1, with gaps where the coordinator recovered from a crash.
+    /// Its number at that coordinator: ascending, with gaps where the coordinator recovered from a crash.
+    ///
+    /// The first number is random, so that a coordinator that has lost its store does not use an id again. It
+    /// may need 63 bits, so pass it as text to programs that read JSON numbers as floating point. A coordinator
+    /// of `driver::transactions` without a network begins at 1.
     pub number: u64,
 }
 

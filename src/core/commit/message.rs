@@ -96,6 +96,12 @@ pub enum Message<W> {
         /// The text of the resource's error; `None` if it has voted no without one.
         reason: Option<String>,
     },
+    /// Participant to coordinator: it has dropped a prepare, because it has worked for another store with the same
+    /// node id. This is no vote, and promises nothing.
+    OtherStore {
+        /// The transaction.
+        tx: TxId,
+    },
 }
 
 impl<W> Message<W> {
@@ -113,6 +119,7 @@ impl<W> Message<W> {
             | Self::WrittenOff { tx }
             | Self::Announce { tx }
             | Self::Declined { tx, .. }
+            | Self::OtherStore { tx }
             | Self::Answer { tx, .. } => *tx,
         }
     }
@@ -134,6 +141,7 @@ impl<W> Message<W> {
             Self::WrittenOff { tx } => Message::WrittenOff { tx },
             Self::Announce { tx } => Message::Announce { tx },
             Self::Declined { tx, reason } => Message::Declined { tx, reason },
+            Self::OtherStore { tx } => Message::OtherStore { tx },
         })
     }
 }
@@ -160,6 +168,7 @@ impl<W: Permute> Permute for Message<W> {
             | Self::WrittenOff { tx }
             | Self::Announce { tx }
             | Self::Declined { tx, .. }
+            | Self::OtherStore { tx }
             | Self::Answer { tx, .. } => tx.permute(by),
         }
     }

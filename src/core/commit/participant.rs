@@ -19,7 +19,7 @@ use crate::durable::{Identity, Journal};
 use crate::id::NodeId;
 use crate::machine::{Capabilities, Context, Input, InputOf, Machine};
 use crate::shared::Shared;
-use crate::versions::{ANNOUNCEMENTS, WRITE_OFFS};
+use crate::versions::{ANNOUNCEMENTS, OTHER_STORES, WRITE_OFFS};
 
 pub use api::{Notice, Refusal, Request, Timer};
 pub use recovery::{Cell, Entry, LOW_WATERMARKS};
@@ -118,6 +118,7 @@ impl<W: Payload> Participant<W> {
             Message::Vote { .. }
             | Message::Acknowledge { .. }
             | Message::Inquire { .. }
+            | Message::OtherStore { .. }
             | Message::Declined { .. } => {
                 reject(from, Rejection::Misdirected, cx);
             }
@@ -150,7 +151,11 @@ impl<W: Payload> Machine for Participant<W> {
     type Entry = Entry<W>;
     type Notice = Notice<W>;
 
-    const CAPABILITIES: Capabilities = WRITE_OFFS.union(ANNOUNCEMENTS);
+    const CAPABILITIES: Capabilities = WRITE_OFFS.union(ANNOUNCEMENTS).union(OTHER_STORES);
+
+    fn for_peer(message: Message<W>, peer: Capabilities) -> Option<Message<W>> {
+        (peer.contains(OTHER_STORES) || !matches!(message, Message::OtherStore { .. })).then_some(message)
+    }
 
     fn configured_node(member: &Self::Config) -> Option<NodeId> {
         Some(member.me)

@@ -21,7 +21,7 @@ pub enum Rejection {
     WrongCoordinator,
     /// The sender is not a participant of the transaction.
     NotAParticipant,
-    /// No transaction with this number was ever begun.
+    /// The coordinator's store has begun no transaction with this number.
     NeverBegun,
     /// The message exceeds a configured limit, names no node, or does not name this node.
     Malformed,
@@ -31,6 +31,8 @@ pub enum Rejection {
     TooLate,
     /// The driver loaded log entries that this node had not requested.
     UnexpectedLoad,
+    /// The transaction is from another store than the earlier ones of its coordinator.
+    OtherStore,
 }
 
 impl fmt::Display for Rejection {
@@ -41,11 +43,12 @@ impl fmt::Display for Rejection {
             Self::Misdirected => "a message that is not for this node",
             Self::WrongCoordinator => "the transaction is another coordinator's",
             Self::NotAParticipant => "no participant of the transaction",
-            Self::NeverBegun => "no transaction of this number was begun",
+            Self::NeverBegun => "this store has begun no transaction of that number",
             Self::Malformed => "too large, or not addressed to this node",
             Self::Contradiction => "contradicts what was voted or decided",
             Self::TooLate => "a prepare for a transaction below the low watermark",
             Self::UnexpectedLoad => "log entries were loaded that nothing had requested",
+            Self::OtherStore => "the coordinator has another store than before: it needs a new node id",
         })
     }
 }

@@ -48,6 +48,7 @@ use core::marker::PhantomData;
 use core::time::Duration;
 
 use crate::commit::coordinator::Notice::HeuristicDamage;
+use crate::commit::coordinator::Refusal;
 use crate::commit::hosted::{self, Event, Owner, Slot, Stored, Work};
 use crate::durable::{DurableState, Recover, RecoverError};
 use crate::id::{LogId, NodeId};
@@ -58,6 +59,7 @@ use crate::on_raft::forwarding::{Deduplicator, Forwarder};
 use crate::on_raft::yielding::{YIELD, Yielding};
 use crate::on_raft::{self, Managed, OnRaft};
 use crate::time::{Delay, Time};
+use crate::versions::OTHER_STORES;
 use crate::wire::Encoding;
 
 pub use api::{
@@ -291,6 +293,11 @@ impl<W: Work> Machine for Replica<W> {
             Stored::Main(message) => crate::commit::Coordinator::for_peer(message, peer).map(Stored::Main),
             Stored::Adapter(PeerMessage::Group(message)) => {
                 Group::for_peer(message, peer).map(|message| Stored::Adapter(PeerMessage::Group(message)))
+            }
+            Stored::Adapter(PeerMessage::Answered(attempt, Verdict::Refused(Refusal::StoreReplaced)))
+                if !peer.contains(OTHER_STORES) =>
+            {
+                Some(Stored::Adapter(PeerMessage::Answered(attempt, Verdict::Busy)))
             }
             Stored::Adapter(_) => Some(message),
         }

@@ -165,6 +165,10 @@ impl<M: Replicated, C: Context<super::OnRaft<M>> + ?Sized> Context<M> for Machin
         self.cx.choose(upto)
     }
 
+    fn can_draw(&self) -> bool {
+        self.cx.can_draw()
+    }
+
     fn can_encode(&self, message: &dyn Fn() -> M::Message) -> bool {
         self.cx.can_encode(&|| super::Message::Inner(message()))
     }

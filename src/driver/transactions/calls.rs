@@ -6,7 +6,9 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use super::resource::DynResource;
 use super::waiters::Waiters;
-use super::{OnEvent, ResourceError, Role, TxId, Vote, Work};
+use super::{Event, OnEvent, ResourceError, Role, TxId, Vote, Work};
+use crate::driver::event_loop::error::NodeError;
+use crate::driver::event_loop::inbox::Stop;
 use crate::driver::event_loop::node::Shared;
 use crate::driver::event_loop::stepper::Application;
 use crate::driver::runtime::{Pool, Runtime, Tasks, catching, lock};
@@ -35,6 +37,7 @@ pub(super) struct Running<W> {
     submit: Box<dyn Fn(Request<W>) + Send + Sync>,
     /// Briefly delays a shutdown, so that our last messages can still be sent.
     linger: Box<dyn Fn() + Send + Sync>,
+    stop: Box<dyn Fn(Stop) + Send + Sync>,
 }
 
 /// Spawns the tasks that call resources. On the thread-based runtime they share a thread pool, because
@@ -114,7 +117,12 @@ impl<W: Work> Calls<W> {
                     return self.decide(|it, out| it.listed(owner.slot, Err(cause), self.runtime.now(), out));
                 }
             }
-            Action::Report(event) => (self.on_event)(event),
+            Action::Report(event) => {
+                if let Some((node, stop)) = self.node.get().zip(stop_after(&event)) {
+                    (node.stop)(stop);
+                }
+                (self.on_event)(event);
+            }
             Action::Reported(report) => return self.decide(|it, out| it.reported(report, out)),
             Action::Answer(id, result) => self.waiters.answer(id, result),
             Action::Drained => {
@@ -216,6 +224,12 @@ async fn guarded<T>(call: impl Future<Output = Result<T, ResourceError>>) -> Res
     catching(call).await.unwrap_or_else(|_| Err("the resource panicked".into())).map_err(failure)
 }
 
+/// How the node must stop, if `event` says that it cannot continue.
+pub(super) fn stop_after(event: &Event) -> Option<Stop> {
+    let Event::OutdatedStore(cause) = event else { return None };
+    Some(Stop::Failed(NodeError::Halted(Arc::new(cause.clone()))))
+}
+
 pub(super) fn failure(error: ResourceError) -> CallFailure {
     CallFailure(error.into())
 }
@@ -231,6 +245,7 @@ impl<W: Work, M: Role<W>> Application<Host<W, M>> for Router<W> {
     fn on_notice(&mut self, notice: Notice<W>, node: &Shared<Host<W, M>>) {
         self.calls.node.get_or_init(|| {
             let inbox = Arc::clone(&node.inbox);
+            let stopped = Arc::clone(&node.inbox);
             // Acknowledgements and presumed outcomes get no reply, so a shutdown cannot tell whether they
             // have arrived. If we have peers, keep running briefly so that they can be sent. Otherwise a peer
             // could be left waiting until we restart.
@@ -239,6 +254,7 @@ impl<W: Work, M: Role<W>> Application<Host<W, M>> for Router<W> {
                 tasks: CallTasks::new(&node.tasks, node.peers.me()),
                 submit: Box::new(move |request| drop(inbox.request(request))),
                 linger: Box::new(move || drain.iter().for_each(|drain| drain.linger(0))),
+                stop: Box::new(move |stop| stopped.stop(stop)),
             }
         });
         let now = self.calls.runtime.now();

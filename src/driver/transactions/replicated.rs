@@ -6,7 +6,7 @@ mod setup;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use super::calls::{CallTasks, call_resource, failure, list_branches};
+use super::calls::{CallTasks, call_resource, failure, list_branches, stop_after};
 use super::resource::DynResource;
 use super::waiters::{Waiter, Waiters};
 use super::{Error, OnEvent, Reply, TxId, Work};
@@ -106,7 +106,12 @@ impl<W: Work> Application<Watched<Replica<W>>> for Router<W> {
             Notice::List { leader_epoch, resource, owner, is_survey } => {
                 self.list(node, leader_epoch, resource, owner, is_survey);
             }
-            Notice::Report(event) => (self.on_event)(event),
+            Notice::Report(event) => {
+                if let Some(stop) = stop_after(&event) {
+                    node.inbox.stop(stop);
+                }
+                (self.on_event)(event);
+            }
             Notice::Reported(leader_epoch, step) => {
                 drop(node.inbox.request(Request::Progress(leader_epoch, Progress::Reported(step))));
             }

@@ -56,8 +56,7 @@ pub trait Resource<W>: Send + Sync + 'static {
     /// The most branches that the coordinator may have prepared here at a time; no limit by default. It must not block. It is read at the
     /// start, and after each call of [`prepared`](Self::prepared).
     ///
-    /// Set it if the resource can be overloaded. Otherwise all transactions begin, most time out, and commits queue behind their aborts.
-    /// A bound also limits how fast a large batch runs, so no default suits every resource.
+    /// Set it if the resource itself has such a limit. The coordinator handles [overload](super::Setup#overload) without it.
     ///
     /// Further transactions wait before they lock anything. Transactions over one set of resources get at most half of the limit, so
     /// one slow resource leaves room for the others. A served resource is limited by its `config.max_transactions` instead,

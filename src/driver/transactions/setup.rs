@@ -59,16 +59,15 @@ const PRINT_INTERVAL: Duration = Duration::from_secs(1);
 /// The answer to an inquiry waits for the log too. A prepared resource that has none after `resend_interval` asks the other resources, and one
 /// that has not voted yet aborts. So allow four round trips for that interval, also at served resources: 640 ms if a round trip takes 160 ms.
 ///
-/// # Overloaded links
-/// If even the fastest replies of a remote resource have become later by two thirds of `vote_timeout`, the
-/// coordinator stops retransmitting prepares to it. It also limits the work in flight to that resource, to 16 KiB
-/// plus what it has confirmed in the last four fifths of `vote_timeout`. Further transactions with that resource
-/// wait for about one `vote_timeout`, and then fail with `Busy`. At most a quarter of `max_transactions` wait
-/// for one set of remote resources.
+/// # Overload
+/// If even the fastest votes of a resource have become later by two thirds of `vote_timeout`, the coordinator
+/// limits the prepares in flight to that resource, to about as many as it has answered in the last four fifths of
+/// `vote_timeout`. Further transactions with that resource wait for about one `vote_timeout`, and then fail with
+/// `Busy`. At most a quarter of `max_transactions` wait for one set of resources.
 ///
-/// Until then all transactions begin immediately, so only `config.max_bytes` bounds a sudden batch. The limit
-/// can also apply on a free link, if all prepares of a busy resource become slower than four fifths of
-/// `vote_timeout`. Raise that timeout if such prepares are normal.
+/// Until then all transactions begin immediately, so only `config.max_transactions`, `config.max_bytes` and
+/// [`Resource::max_prepared`] bound a sudden batch. The limit can also apply without an overload, if all prepares
+/// of a busy resource become slower than four fifths of `vote_timeout`. Raise that timeout if that is normal.
 pub struct Setup<W> {
     /// The timeouts and limits. The start adds the members, and turns `record_prepares` on. Failed calls are repeated
     /// after `resend_interval`.
@@ -243,7 +242,8 @@ impl<W: Work> Setup<W> {
     }
 
     /// Creates the store in `directory`, once in the life of a node. Other nodes rely on what it has
-    /// stored, so a node that has lost its store needs a new id.
+    /// stored, so a node that has lost its store needs a new id. Served resources [refuse](Event::StoreReplaced) a
+    /// coordinator with a new store under its old id.
     ///
     /// # Errors
     /// The list of nodes is invalid, the directory is not empty, or the disk failed.
@@ -259,8 +259,8 @@ impl<W: Work> Setup<W> {
     /// Starts a coordinator on the store in `directory`, and resumes its unfinished transactions. Blocks while it reads
     /// the store. It never [creates](Self::create) one.
     ///
-    /// The store is the only record of the outcomes. Never run a copy of it, and never restore an older one: it would
-    /// abort branches of transactions that have committed.
+    /// The store is the only record of the outcomes. Never run a copy of it, and never restore an older one: it could
+    /// abort branches of transactions that have committed. The node [stops](super::OutdatedStore) if it notices that.
     ///
     /// # Errors
     /// [`StartError`].
@@ -310,6 +310,7 @@ impl<W: Work> Setup<W> {
         is_served: bool,
     ) -> Result<Arc<Node<W, M>>, StartError> {
         self.validate(is_served).map_err(StartError::Options)?;
+        let is_standalone = !self.has_network();
         let mut store = self.open_store::<M>(directory, if_missing)?;
         let fingerprint = Fingerprint::check(directory, &self.options).map_err(StartError::Store)?;
         let mut catalog = Catalog::load(&store, random())?;
@@ -344,6 +345,9 @@ impl<W: Work> Setup<W> {
         self.own.listen(&mut self.options)?;
         fingerprint.record().map_err(StartError::Store)?;
 
+        if is_standalone {
+            host.set_standalone();
+        }
         host.set_replicas(core::mem::take(&mut self.replicas));
         let limits = self.call_limits();
         let Self { mut options, mode, locals, remotes, on_event, .. } = self;
@@ -500,6 +504,8 @@ fn print_events() -> OnEvent {
                 | Event::OrphanAborted { .. }
                 | Event::ForeignBranch { .. }
                 | Event::Unfinished { .. }
+                | Event::StoreReplaced { .. }
+                | Event::OutdatedStore(_)
         );
         if lock(&throttle).admits(()) || is_grave {
             print_problem(&event);

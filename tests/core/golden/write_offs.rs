@@ -1,7 +1,7 @@
-//! The records and the message of write-offs and of recorded prepares.
+//! The records and the message of write-offs, of recorded prepares, and of replaced stores.
 
 use quorate::commit::{self, Coordinator, Member, Message, Mode, coordinator, participant};
-use quorate::durable::Record;
+use quorate::durable::{Identity, Record};
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::machine::{Effect, Input, Machine};
 use quorate::time::Time;
@@ -15,6 +15,14 @@ fn write_offs_and_recorded_prepares() {
     same_values("commit-message", &[("written-off", Message::<Vec<u8>>::WrittenOff { tx })]);
     let declined = Message::<Vec<u8>>::Declined { tx, reason: Some("no funds".into()) };
     same_values("commit-message", &[("declined", declined)]);
+    same_values("commit-message", &[("other-store", Message::<Vec<u8>>::OtherStore { tx })]);
+    same_values("tcc-message", &[("other-store", commit::tcc::Message::<Vec<u8>>::OtherStore { tx })]);
+    same_values("paxos-message", &[("other-store", commit::paxos::Message::<Vec<u8>>::OtherStore { tx })]);
+    let owner = Identity { cluster: ClusterId(7), node: NodeId(1) };
+    same_values(
+        "coordinator-cell",
+        &[("numbered", coordinator::Cell::Numbered { owner, base: 10_u64.pow(18) })],
+    );
     same_values(
         "participant-entry",
         &[("preparing", participant::Entry::Preparing { tx, work: b"pay 5".to_vec() })],

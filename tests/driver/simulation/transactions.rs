@@ -22,6 +22,7 @@ mod replicated;
 #[cfg(feature = "raft")]
 mod shares;
 mod workload;
+mod wrong_store;
 
 use quorate::testing::simulation::Sim;
 

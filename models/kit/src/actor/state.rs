@@ -48,6 +48,10 @@ impl<M: Explorable> Context<M> for ActorContext<M> {
         Time::ZERO
     }
 
+    fn can_draw(&self) -> bool {
+        false
+    }
+
     fn choose(&mut self, upto: u32) -> u32 {
         assert!(
             upto < 2,

@@ -116,7 +116,7 @@ pub enum Notice {
         outcome: Outcome,
     },
     /// The only participant no longer remembers what it decided, because it was asked again too late. Or it is written
-    /// off.
+    /// off, or has [refused this store](Self::StoreReplaced).
     OutcomeUnknown {
         /// The transaction.
         tx: TxId,
@@ -178,6 +178,15 @@ pub enum Notice {
         /// The participants whose acknowledgement is awaited.
         awaited: Vec<NodeId>,
     },
+    /// A participant has refused a prepare, because it has worked for another store with this node id. The
+    /// transaction ends, and each new one is [refused](Refusal::StoreReplaced) until the next restart. Start the
+    /// original store, or create a coordinator with a new id.
+    StoreReplaced {
+        /// The transaction.
+        tx: TxId,
+        /// The participant.
+        participant: NodeId,
+    },
 }
 
 /// Why a coordinator refused a request. Shared with TCC and with the leaders of Paxos Commit.
@@ -229,6 +238,8 @@ pub enum Refusal {
         /// Raft's `max_command_bytes`.
         limit: usize,
     },
+    /// A participant [has refused](Notice::StoreReplaced) this coordinator's store.
+    StoreReplaced,
 }
 
 impl fmt::Display for Refusal {
@@ -251,6 +262,9 @@ impl fmt::Display for Refusal {
             Self::ReportTooLarge { bytes, limit } => write!(
                 f,
                 "the write-off needs {bytes} bytes, but max_command_bytes is {limit}: allow longer messages and commands"
+            ),
+            Self::StoreReplaced => f.write_str(
+                "a participant knows this node id with another store: start the original store, or use a new id",
             ),
             Self::Unreadable => f.write_str(
                 "the work does not read back as written: check its serde attributes, or use SelfDescribing",

@@ -8,6 +8,7 @@ use super::{Branch, Cell, Coordinator, Notice, Phase, RESERVED, Refusal, Timer, 
 use crate::Payload;
 use crate::commit::ids::{Mode, Nodes, TxId};
 use crate::commit::message::Message;
+use crate::commit::series::Series;
 use crate::durable::Record;
 use crate::id::{NodeId, RequestId};
 use crate::machine::Context;
@@ -72,6 +73,9 @@ impl<W: Payload> Coordinator<W> {
     /// Checks whether a new transaction with these branches may begin, and returns the total size of its
     /// work.
     fn validate_branches(&self, branches: &[(NodeId, W)], cx: &impl Context<Self>) -> Result<usize, Refusal> {
+        if self.is_refused {
+            return Err(Refusal::StoreReplaced);
+        }
         if let Some((lost, _)) = branches.iter().find(|(node, _)| self.is_written_off(*node)) {
             return Err(Refusal::WrittenOff(*lost));
         }
@@ -86,7 +90,7 @@ impl<W: Payload> Coordinator<W> {
         if self.transactions.len() >= self.config.max_transactions || is_congested {
             return Err(Refusal::Full);
         }
-        if self.next == u64::MAX { Err(Refusal::Exhausted) } else { Ok(bytes) }
+        if self.next > self.series().last() { Err(Refusal::Exhausted) } else { Ok(bytes) }
     }
 
     /// Whether the congestion window of `participant` admits another transaction.
@@ -96,8 +100,14 @@ impl<W: Payload> Coordinator<W> {
 
     /// Ensures that the next number is reserved durably, so that it is never used again after a crash.
     fn reserve_numbers(&mut self, cx: &mut impl Context<Self>) {
+        if self.reserved == 0 && !self.is_standalone {
+            self.reserved = Series::pick(cx).base();
+            self.next = self.reserved.saturating_add(1);
+        }
         if self.next > self.reserved {
-            self.reserved = self.reserved.saturating_add(self.config.numbers_reserved);
+            let series = self.series();
+            let count = series.reservation(self.config.numbers_reserved);
+            self.reserved = self.reserved.saturating_add(count).min(series.last());
             cx.persist(Record::Put { cell: RESERVED, value: Cell::Reserved { upto: self.reserved } });
         }
     }

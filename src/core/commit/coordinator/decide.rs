@@ -44,6 +44,22 @@ impl<W: Payload> Coordinator<W> {
         }
     }
 
+    /// Handles a participant's refusal of this store. We begin nothing new, but finish what we have decided.
+    pub(super) fn on_other_store(&mut self, from: NodeId, tx: TxId, cx: &mut impl Context<Self>) {
+        let Some(phase @ (Phase::Collecting | Phase::OnePhase)) = self.phase(tx) else { return };
+        if self.participants(tx).all(|(node, _)| node != from) {
+            return reject(from, Rejection::NotAParticipant, cx);
+        }
+        self.is_refused = true;
+        cx.notify(Notice::StoreReplaced { tx, participant: from });
+        // The refusal is no promise: after a rollback to an older release, the participant would accept a copy of
+        // the prepare. So it must get the abort like any other, and in one phase it may yet commit.
+        match phase {
+            Phase::OnePhase => self.on_answer(from, tx, None, cx),
+            Phase::Collecting | Phase::Decided(_) => self.abort(tx.number, cx),
+        }
+    }
+
     /// Aborts a transaction. Allowed only while it is collecting votes.
     pub(super) fn abort(&mut self, number: u64, cx: &mut impl Context<Self>) {
         let Some(at) = self.position(number) else { return };

@@ -90,7 +90,7 @@ fn check_turns<W>(transaction: &Transaction<W>) -> Result<(), &'static str> {
 crate::serial::deserialize_checked!(
     Coordinator<W: Payload> {
         me, config, identified, next, reserved, transactions, bytes, journal, #[serde(default)] written_off,
-        #[serde(default)] congestion
+        #[serde(default)] congestion, #[serde(default)] is_refused, #[serde(default)] is_standalone
     }
     |node| node.config.validate(node.me), node.check()
 );

@@ -21,7 +21,7 @@ impl<W: Permute + Clone> Permute for Coordinator<W> {
 impl Permute for Cell {
     fn permute(&mut self, by: &Permutation<'_>) {
         match self {
-            Self::Identity(owner) => owner.permute(by),
+            Self::Identity(owner) | Self::Numbered { owner, .. } => owner.permute(by),
             Self::Reserved { .. } => {}
             Self::WrittenOff { owner, participants } => {
                 owner.permute(by);

@@ -37,6 +37,13 @@ pub enum Cell {
         /// The participants that are written off, ascending.
         participants: Vec<WriteOff>,
     },
+    /// Replaces [`Cell::Identity`] at a leader of Paxos Commit whose transaction numbers have a random start.
+    Numbered {
+        /// The owner of the durable state.
+        owner: Identity,
+        /// The number before the first one.
+        base: u64,
+    },
 }
 
 /// A journal entry: the full state of one transaction.
@@ -185,8 +192,7 @@ pub(in crate::commit) fn read_reserved_number<E>(
     stored: &(impl DurableState<Cell, E> + ?Sized),
 ) -> Result<Option<u64>, RecoverError> {
     let reserved = read_cell!(stored, RESERVED, Cell::Reserved { upto } => upto);
-    let found =
-        read_cell!(stored, IDENTITY, Cell::Identity(found) | Cell::WrittenOff { owner: found, .. } => found);
+    let found = read_cell!(stored, IDENTITY, Cell::Identity(found) | Cell::WrittenOff { owner: found, .. } | Cell::Numbered { owner: found, .. } => found);
     Ok(own.recover(found, stored, &[RESERVED])?.then(|| reserved.unwrap_or(0)))
 }
 

@@ -97,10 +97,10 @@ impl<W> Admission<W> {
     }
 
     /// Admits `applicant` and returns it, if permits are free and nobody of its class is queued ahead.
-    /// Otherwise queues it, and [`pop`](Self::pop) returns it later.
-    pub(super) fn apply(&mut self, applicant: Applicant<W>) -> Option<Applicant<W>> {
+    /// Otherwise, or if it `must_wait`, queues it, and [`pop`](Self::pop) returns it later.
+    pub(super) fn apply(&mut self, applicant: Applicant<W>, must_wait: bool) -> Option<Applicant<W>> {
         let class: Class = applicant.branches.iter().map(|(node, _)| *node).collect();
-        if self.queues.contains_key(&class) || self.bottleneck(&class).is_some() {
+        if must_wait || self.queues.contains_key(&class) || self.bottleneck(&class).is_some() {
             self.queues.entry(class).or_default().push_back(applicant);
             return None;
         }

@@ -9,12 +9,13 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::admission::{Admission, Applicant};
+use super::first_scan::FirstScan;
 use super::survey::Survey;
 use super::waiters::{Verdict, Waiters};
 use super::worker::Worker;
 use super::{
-    Answer, Call, CallFailure, CallSuccess, Error, Event, Host, Main, Notice, Owner, Receipt, Request,
-    Roster, Slot, Work,
+    Answer, Call, CallFailure, CallSuccess, Error, Event, Host, Main, Notice, OutdatedStore, Owner, Receipt,
+    Request, Roster, Slot, Work,
 };
 use crate::commit::participant::{self, Phase, Refusal};
 use crate::commit::{Nodes, TxId, Vote, coordinator};
@@ -97,6 +98,7 @@ pub struct Dispatcher<W> {
     limits: CallLimits,
     attached: BTreeMap<Slot, Attached<W>>,
     admission: Admission<W>,
+    first_scan: FirstScan,
     waiters: Waiters,
     /// The participant's refusal of the current operator request, kept until `Notice::Handled` tells us which
     /// request to answer.
@@ -133,12 +135,14 @@ impl<W: Work> Dispatcher<W> {
                 Attached { name, owner, worker, scan: Scan::Due(Time::ZERO), survey: Survey::new() },
             );
         }
+        let first_scan = host.next_transaction().map(|next| FirstScan::new(next, attached.keys().copied()));
         let waiters = Waiters::new(roster, limits.vote_timeout);
         Self {
             me: host.id(),
             limits,
             attached,
             admission,
+            first_scan: first_scan.unwrap_or_default(),
             waiters,
             refusal: None,
             unfinished: 0,
@@ -151,7 +155,8 @@ impl<W: Work> Dispatcher<W> {
     /// [`Action::Request`], or fails with an `Action::Answer`.
     pub fn begin(&mut self, id: RequestId, branches: Vec<(NodeId, W)>, now: Time) -> Option<Request<W>> {
         let deadline = now.after(self.place_timeout());
-        let admitted = self.admission.apply(Applicant { id, branches, deadline })?;
+        let must_wait = !self.first_scan.has_passed();
+        let admitted = self.admission.apply(Applicant { id, branches, deadline }, must_wait)?;
         Some(Request::Coordinator(self.waiters.begin(id, admitted.branches)))
     }
 
@@ -212,6 +217,14 @@ impl<W: Work> Dispatcher<W> {
                 report_unseen(tx, self.waiters.declined(tx, from, reason), out);
             }
             Notice::LacksVote(tx, node) => self.waiters.lacks_vote(tx, node),
+            Notice::Outdated(tx, node) => {
+                // The stop takes a moment, and no outcome that this store presumes may be carried out meanwhile.
+                self.attached.values_mut().for_each(|attached| attached.worker = None);
+                out.push(Action::Report(Event::OutdatedStore(OutdatedStore {
+                    resource: self.waiters.name(node),
+                    tx,
+                })));
+            }
         }
         self.admit(out);
         if ends_step && self.is_draining && self.unfinished == 0 && !self.admission.has_applicants() {
@@ -222,7 +235,9 @@ impl<W: Work> Dispatcher<W> {
 
     /// Begins the queued transactions that admission control now lets through.
     fn admit(&mut self, out: &mut Vec<Action<W>>) {
-        while let Some(Applicant { id, branches, .. }) = self.admission.pop() {
+        while self.first_scan.has_passed()
+            && let Some(Applicant { id, branches, .. }) = self.admission.pop()
+        {
             out.push(Action::Request(Request::Coordinator(self.waiters.begin(id, branches))));
         }
     }
@@ -297,6 +312,13 @@ impl<W: Work> Dispatcher<W> {
                 out.push(Action::Report(Event::HeuristicDamage { tx, participant, heuristic_outcome }));
             }
             Notice::Rejected { from, reason } => out.push(Action::Report(Event::Rejected { from, reason })),
+            Notice::StoreReplaced { tx, participant } => {
+                let resource = self.waiters.name(participant);
+                let cause = CallFailure(Arc::new(coordinator::Refusal::StoreReplaced));
+                // The caller gets at most one error, and the event below names this one in any case.
+                self.waiters.blame(tx, &resource, Some(cause));
+                out.push(Action::Report(Event::StoreReplaced { resource, tx }));
+            }
             Notice::WrittenOff { ref report, .. } => {
                 // We never call a written-off resource again, so stop making callers wait for it.
                 if let Some(lost) = Slot::of(report.participant).and_then(|slot| self.attached.get_mut(&slot))
@@ -316,6 +338,7 @@ impl<W: Work> Dispatcher<W> {
     /// Retries failed calls, starts the scans that are due, and answers the callers whose deadline has
     /// passed.
     fn on_tick(&mut self, now: Time, out: &mut Vec<Action<W>>) {
+        self.first_scan.on_tick();
         for attached in self.attached.values_mut() {
             let Some(worker) = &mut attached.worker else { continue };
             worker.retry(self.limits.max_calls);
@@ -439,6 +462,13 @@ impl<W: Work> Dispatcher<W> {
         now: Time,
         out: &mut Vec<Action<W>>,
     ) {
+        if let Some(Attached { owner, .. }) = self.attached.get(&slot) {
+            let own = ids.iter().flatten().filter_map(|id| owner.transaction(id));
+            // The host checks the number again, and answers with `Notice::Outdated`.
+            let proof = self.first_scan.listed(slot, own);
+            out.extend(proof.map(|tx| Action::Submit(slot, participant::Request::QueryOutcome { tx })));
+            self.admit(out);
+        }
         let Some(Attached { name, owner, worker, scan, survey }) = self.attached.get_mut(&slot) else {
             return;
         };
@@ -456,8 +486,10 @@ impl<W: Work> Dispatcher<W> {
         let unknown: BTreeSet<TxId> =
             own.filter(|tx| worker.as_ref().is_some_and(|worker| !worker.knows(*tx))).collect();
         match core::mem::replace(scan, Scan::Due(now.after(self.limits.scan_interval))) {
+            Scan::Confirming(_) if !self.first_scan.has_passed() => *scan = Scan::Due(Time::ZERO),
             Scan::Confirming(first) => {
-                for tx in unknown.intersection(&first) {
+                // Newest first: if one proves that the store is outdated, the older ones must not be aborted.
+                for tx in unknown.iter().rev().filter(|tx| first.contains(tx)) {
                     out.push(Action::Submit(slot, participant::Request::QueryOutcome { tx: *tx }));
                 }
             }

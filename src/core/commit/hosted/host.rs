@@ -25,11 +25,10 @@ use serde::{Deserialize, Serialize};
 use super::backlog::Backlog;
 use super::receipts::{Receipt, Receipts};
 use super::records::{AdapterCell, CATALOG, Catalog, MISPLACED, Part, RECEIPTS, Slot, Stored};
+use super::role::Main;
 use super::shape::{ShapeError, ShapeTracker};
 use crate::Payload;
-use crate::commit::{
-    Config, Coordinator, Member, Message, Nodes, Participant, TxId, Vote, coordinator, participant,
-};
+use crate::commit::{Config, Member, Message, Nodes, Participant, TxId, Vote, coordinator, participant};
 use crate::durable::{DurableState, Record, Recover, RecoverError, replay};
 use crate::id::{NodeId, RequestId};
 use crate::machine::inner::InnerContext;
@@ -90,6 +89,8 @@ pub enum Notice<W> {
         work: W,
         class: Nodes,
     },
+    /// This resource has a transaction that the coordinator's store cannot have begun. The node must stop.
+    Outdated(TxId, NodeId),
 }
 
 impl<W> Notice<W> {
@@ -117,102 +118,6 @@ pub enum Timer<T> {
     Main(T),
     Local(Slot, participant::Timer),
     Tick,
-}
-
-/// The machine that other nodes see: a coordinator, or the participant of a served resource.
-pub trait Main<W: Work>:
-    Recover<
-        Config = Member,
-        Message = Message<W>,
-        Cell: Serialize + DeserializeOwned,
-        Entry: Clone + Serialize + DeserializeOwned,
-    >
-{
-    fn own_request(request: Request<W>) -> Option<Self::Request>;
-    fn host_notice(notice: Self::Notice) -> Notice<W>;
-    fn has_written_off(&self, node: NodeId) -> bool;
-    fn as_participant(&self) -> Option<&Participant<W>>;
-    fn participant_entry(entry: Self::Entry) -> Option<participant::Entry<W>>;
-    fn unfinished(&self) -> usize;
-
-    /// The transactions that will abort when this machine handles `input`, each with the participant whose
-    /// yes vote is missing. This is only used to name that participant in the caller's error.
-    fn lacking_votes(&self, _input: &InputOf<Self>) -> Vec<(TxId, NodeId)> {
-        Vec::new()
-    }
-
-    /// Whether the congestion window of `participant` admits another transaction.
-    fn has_room_at(&self, _participant: NodeId) -> bool {
-        true
-    }
-}
-
-impl<W: Work> Main<W> for Coordinator<W> {
-    fn own_request(request: Request<W>) -> Option<Self::Request> {
-        if let Request::Coordinator(request) = request { Some(request) } else { None }
-    }
-
-    fn host_notice(notice: Self::Notice) -> Notice<W> {
-        Notice::Coordinator(notice)
-    }
-
-    fn has_written_off(&self, node: NodeId) -> bool {
-        self.is_written_off(node)
-    }
-
-    fn as_participant(&self) -> Option<&Participant<W>> {
-        None
-    }
-
-    fn participant_entry(_: Self::Entry) -> Option<participant::Entry<W>> {
-        None
-    }
-
-    fn unfinished(&self) -> usize {
-        self.in_flight()
-    }
-
-    fn lacking_votes(&self, input: &InputOf<Self>) -> Vec<(TxId, NodeId)> {
-        match *input {
-            Input::Timer(coordinator::Timer::Votes) => self.overdue_votes().collect(),
-            Input::Message { from, message: Message::Vote { tx, vote: Vote::No } }
-                if self.phase(tx) == Some(coordinator::Phase::Collecting) =>
-            {
-                alloc::vec![(tx, from)]
-            }
-            _ => Vec::new(),
-        }
-    }
-
-    fn has_room_at(&self, participant: NodeId) -> bool {
-        self.admits(participant)
-    }
-}
-
-impl<W: Work> Main<W> for Participant<W> {
-    fn own_request(request: Request<W>) -> Option<Self::Request> {
-        if let Request::Participant(_, request) = request { Some(request) } else { None }
-    }
-
-    fn host_notice(notice: Self::Notice) -> Notice<W> {
-        Notice::Participant(Slot::MAIN, notice)
-    }
-
-    fn has_written_off(&self, _: NodeId) -> bool {
-        false
-    }
-
-    fn as_participant(&self) -> Option<&Self> {
-        Some(self)
-    }
-
-    fn participant_entry(entry: Self::Entry) -> Option<participant::Entry<W>> {
-        Some(entry)
-    }
-
-    fn unfinished(&self) -> usize {
-        self.in_flight()
-    }
 }
 
 pub type Cell<M> = Stored<<M as Machine>::Cell, AdapterCell>;
@@ -378,6 +283,31 @@ impl<W: Work, M: Main<W>> Host<W, M> {
         self.replicas = replicas;
     }
 
+    /// States that this coordinator has no network, so that a new store may number its transactions from 1.
+    pub fn set_standalone(&mut self) {
+        self.main.set_standalone();
+    }
+
+    /// The id of the coordinator's next transaction, unless the store has never had one.
+    pub(super) fn next_transaction(&self) -> Option<TxId> {
+        let number = self.main.as_coordinator()?.next_number();
+        (number > 1).then_some(TxId { coordinator: self.me, number })
+    }
+
+    /// Reports that the store is outdated. On Raft, a deposed leader also sees numbers beyond its own: those of
+    /// its successor. So the notice must wait for a record, which such a leader cannot commit.
+    fn notify_outdated(&self, tx: TxId, resource: NodeId, cx: &mut impl Context<Self>) {
+        self.persist_catalog(cx);
+        cx.notify(Notice::Outdated(tx, resource));
+    }
+
+    /// Whether the coordinator has yet to give out the id `tx`.
+    fn is_yet_to_begin(&self, tx: TxId) -> bool {
+        self.main
+            .as_coordinator()
+            .is_some_and(|it| tx.coordinator == self.me && tx.number >= it.next_number())
+    }
+
     pub const fn catalog(&self) -> &Catalog {
         &self.catalog
     }
@@ -429,6 +359,12 @@ impl<W: Work, M: Main<W>> Host<W, M> {
             }
             Request::Drain => self.is_draining = true,
             Request::Decline { tx, reason } => self.send_to_coordinator(Message::Declined { tx, reason }, cx),
+            // The scan has found this branch under our store's prefix. It is no orphan, and may have committed.
+            Request::Participant(slot, participant::Request::QueryOutcome { tx })
+                if self.is_yet_to_begin(tx) =>
+            {
+                self.notify_outdated(tx, slot.node(), cx);
+            }
             Request::Participant(slot, request) if slot != Slot::MAIN => {
                 self.step_local(slot, Input::Request(request), cx);
             }
@@ -611,6 +547,9 @@ impl<W: Work, M: Main<W>> Machine for Host<W, M> {
             }
             Input::Message { from, message } => {
                 let from = self.replicas.get(&from).copied().unwrap_or(from);
+                if self.main.as_coordinator().is_some_and(|it| it.is_outdated_by(from, message.tx())) {
+                    self.notify_outdated(message.tx(), from, cx);
+                }
                 self.note_shape(Slot::MAIN, &message, cx);
                 self.step_main(Input::Message { from, message }, cx);
             }

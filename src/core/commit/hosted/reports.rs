@@ -79,6 +79,36 @@ impl fmt::Display for BranchEnded {
 
 impl core::error::Error for BranchEnded {}
 
+/// A resource has a transaction that the coordinator's store cannot have begun. So the store is an older copy, or
+/// replaces a lost one, and would abort branches of transactions that have committed. The node stops with this
+/// cause in `NodeError::Halted`.
+///
+/// This does not make a restore safe. A copy is noticed only by a number that it has not reached, so a copy from
+/// the same run of the coordinator may escape it. After a start, transactions wait for the first listing of each
+/// local resource, for up to two `resend_interval`s. A resource that is down, and a remote one, may name its
+/// transaction too late.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OutdatedStore {
+    /// The resource.
+    pub resource: String,
+    /// The transaction.
+    pub tx: TxId,
+}
+
+impl fmt::Display for OutdatedStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { resource, tx } = self;
+        write!(
+            f,
+            "{resource:?} has transaction {tx}, which this store never began, so it is an older copy or a replacement: \
+             do not start it again; start the original store, or end the prepared branches by hand"
+        )
+    }
+}
+
+impl core::error::Error for OutdatedStore {}
+
 /// Why a request failed. It may have taken effect only after [`Unknown`](Self::Unknown), or in part after [`BranchEnded`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -113,8 +143,8 @@ pub enum Error {
     Refused(coordinator::Refusal),
     /// The participant refused an operator's request.
     NotResolved(participant::Refusal),
-    /// `max_transactions` or `max_bytes` is reached, a resource is [crowded](Event::Crowded), or the link to a
-    /// remote resource is overloaded.
+    /// `max_transactions` or `max_bytes` is reached, a resource is [crowded](Event::Crowded), or a resource or
+    /// its link is overloaded.
     Busy,
     /// The node had stopped before the request.
     Stopped,
@@ -263,6 +293,12 @@ pub enum Event {
     /// it once per restart or leadership.
     #[non_exhaustive]
     ForeignBranch { resource: String, branch: BranchId },
+    /// A served resource has refused `tx`, because it has worked for another store with this coordinator's id. The
+    /// coordinator finishes its open transactions, and [refuses](coordinator::Refusal::StoreReplaced) new ones.
+    #[non_exhaustive]
+    StoreReplaced { resource: String, tx: TxId },
+    /// The node stops, because its store lacks transactions.
+    OutdatedStore(OutdatedStore),
 }
 
 impl fmt::Display for Event {
@@ -305,6 +341,10 @@ impl fmt::Display for Event {
                 "{branch} of another store holds its locks at {resource:?}: unless that coordinator is only slow, \
                  start it on its own directory, or end the branch by hand if the directory is lost"
             ),
+            Self::StoreReplaced { resource, tx } => {
+                write!(f, "{tx}: {resource:?} refuses it: {}", coordinator::Refusal::StoreReplaced)
+            }
+            Self::OutdatedStore(cause) => cause.fmt(f),
             Self::Rejected { from, reason } => write!(f, "rejected a message from {from}: {reason}"),
             Self::OrphanAborted { resource, tx } => write!(
                 f,

@@ -163,6 +163,10 @@ impl Waiters {
         self.blame(tx, &name, reason.map(CallFailure::from_reason)).filter(|(resource, _)| *resource != name)
     }
 
+    pub(super) fn name(&self, resource: NodeId) -> String {
+        self.roster.name(resource)
+    }
+
     pub(super) fn lacks_vote(&mut self, tx: TxId, node: NodeId) {
         if let Some(run) = self.runs.get_mut(&tx) {
             run.awaited = Some(self.roster.name(node));

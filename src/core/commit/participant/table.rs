@@ -20,6 +20,7 @@ use super::recovery::record;
 use super::{Cell, LOW_WATERMARKS, Participant, Timer};
 use crate::Payload;
 use crate::commit::ids::{Mode, Nodes, Outcome, TxId, find_by_number};
+use crate::commit::series::Series;
 use crate::durable::Record;
 use crate::id::NodeId;
 use crate::machine::Context;
@@ -278,6 +279,32 @@ impl<W: Payload> Table<W> {
             }
         }
         None
+    }
+
+    /// Whether we have worked for the coordinator of `tx`, but only in another series (see `series.rs`).
+    ///
+    /// Aborts do not count. A replaced coordinator sends its abort to all participants, and one that has never
+    /// met the original store would otherwise refuse that store when it returns.
+    pub(super) fn knows_other_store(&self, tx: TxId) -> bool {
+        let origin = self.origin(tx.coordinator).ok().and_then(|at| self.origins.get(at));
+        let Some(Origin { branches, low_watermark, .. }) = origin else { return false };
+        let is_other = |number| Series::of(number) != Series::of(tx.number);
+        let watermark = Some(*low_watermark).filter(|mark| *mark > 0);
+        // The branches are sorted, so in the usual case the two ends spare us the search.
+        let ends = branches.first().into_iter().chain(branches.last()).map(|branch| branch.number);
+        if !ends.chain(watermark).any(is_other) {
+            return false;
+        }
+        let voted = branches.iter().filter(|branch| {
+            !matches!(
+                branch.state,
+                State::Preparing { .. }
+                    | State::Decided { outcome: Outcome::Abort, .. }
+                    | State::Finished { outcome: Some(Outcome::Abort), .. }
+            )
+        });
+        let mut known = voted.map(|branch| branch.number).chain(watermark).peekable();
+        known.peek().is_some() && known.all(is_other)
     }
 
     /// Whether an announcement exempts `tx` from the low watermark.

@@ -15,6 +15,10 @@ impl<W: Payload> Participant<W> {
     pub(super) fn on_prepare(&mut self, tx: TxId, request: PrepareRequest<W>, cx: &mut impl Context<Self>) {
         let one_phase = request.one_phase;
         match self.lookup(tx) {
+            Lookup::Unknown | Lookup::BelowWatermark if self.table.knows_other_store(tx) => {
+                reject(tx.coordinator, Rejection::OtherStore, cx);
+                cx.send(tx.coordinator, Message::OtherStore { tx });
+            }
             Lookup::Unknown if self.has_room_for(&request) => self.notify_prepare(tx, request, cx),
             Lookup::Unknown => self.refuse(tx, one_phase, cx),
             Lookup::Found(State::Preparing { .. }) => {}

@@ -19,8 +19,9 @@ use crate::commit::Rejection;
 use crate::commit::ids::TxId;
 use crate::durable::{Identity, Journal};
 use crate::id::NodeId;
-use crate::machine::{Context, Input, InputOf, Machine, Never};
+use crate::machine::{Capabilities, Context, Input, InputOf, Machine, Never};
 use crate::shared::Shared;
+use crate::versions::OTHER_STORES;
 
 pub use api::{Notice, Timer};
 pub use recovery::{Cell, Entry, FINISHED, FinishedTransactions};
@@ -161,6 +162,12 @@ impl<W: Payload> Machine for Acceptor<W> {
     type Cell = Cell;
     type Entry = Entry;
     type Notice = Notice;
+
+    const CAPABILITIES: Capabilities = OTHER_STORES;
+
+    fn for_peer(message: Message<W>, peer: Capabilities) -> Option<Message<W>> {
+        (peer.contains(OTHER_STORES) || !matches!(message, Message::OtherStore { .. })).then_some(message)
+    }
 
     fn configured_node(member: &Self::Config) -> Option<NodeId> {
         Some(member.me)

@@ -20,13 +20,14 @@ use crate::commit::Rejection;
 use crate::commit::congestion::Congestion;
 use crate::commit::coordinator::Cell;
 use crate::commit::ids::{Nodes, Outcome, TxId, Vote};
-use crate::durable::Identity;
+use crate::commit::series::Series;
 use crate::id::NodeId;
 #[cfg(feature = "check")]
 use crate::id::{Permutation, Permute};
-use crate::machine::{Context, Input, InputOf, Machine, Never};
+use crate::machine::{Capabilities, Context, Input, InputOf, Machine, Never};
 use crate::quorum::SlotSet;
 use crate::shared::Shared;
+use crate::versions::OTHER_STORES;
 
 pub use crate::commit::coordinator::Refusal;
 pub use api::{Notice, Request, Timer};
@@ -42,7 +43,8 @@ pub struct Leader<W> {
     config: Shared<Config>,
     /// Whether we have already emitted the record that stores this node's identity.
     identified: bool,
-    /// The next unused number. Transaction numbers and ballot rounds share this counter.
+    /// The next unused number. Transaction numbers and ballot rounds share this counter, and are each
+    /// derived from it and from `series`.
     next: u64,
     /// The highest number that we have reserved on disk. After a crash, `next` continues above it, so no
     /// number is used twice.
@@ -53,6 +55,11 @@ pub struct Leader<W> {
     bytes: usize,
     armed: Armed,
     congestion: Congestion,
+    /// Unlike a coordinator of two-phase commit, we cannot keep the series in `reserved`, because another
+    /// leader's ballot can raise that counter.
+    series: Series,
+    /// Whether another node has refused this store since the last restart.
+    is_refused: bool,
 }
 
 /// A transaction that this leader still tracks, because it is undecided or acknowledgements are missing.
@@ -148,6 +155,8 @@ impl<W: Payload> Leader<W> {
             bytes: 0,
             armed: Armed::default(),
             congestion: Congestion::default(),
+            series: Series::default(),
+            is_refused: false,
         })
     }
 
@@ -172,6 +181,7 @@ impl<W: Payload> Leader<W> {
                 self.congestion.on_message(&managers);
                 self.on_inquire(from, tx, &managers, cx);
             }
+            Message::OtherStore { .. } => self.on_other_store(from, tx, cx),
             Message::Prepare { .. }
             | Message::Vote { .. }
             | Message::Phase1a { .. }
@@ -191,7 +201,7 @@ impl<W: Payload> Leader<W> {
             return Err(Rejection::NotAMember);
         }
         self.config.check_tx_id(tx)?;
-        if tx.coordinator == self.me && tx.number >= self.next {
+        if self.is_yet_to_begin(tx) {
             return Err(Rejection::NeverBegun);
         }
         let role = self.config.role(from);
@@ -202,6 +212,7 @@ impl<W: Payload> Leader<W> {
             | Message::Finished { .. } => role == Role::Acceptor,
             Message::Decision { .. } => role == Role::Leader,
             Message::Acknowledge { .. } => role == Role::ResourceManager,
+            Message::OtherStore { .. } => role != Role::Leader,
             Message::Inquire { managers, .. } => {
                 self.config.check_managers(managers.iter().copied())?;
                 role == Role::Acceptor || managers.contains(&from)
@@ -215,6 +226,14 @@ impl<W: Payload> Leader<W> {
             Message::Preempted { promised, .. } if promised.round > MAX_ROUND => Err(Rejection::Malformed),
             _ => Ok(()),
         }
+    }
+
+    /// Whether `tx` is an id that we may still give out. We treat the ids of an earlier store with our node id
+    /// like those of any other leader.
+    fn is_yet_to_begin(&self, tx: TxId) -> bool {
+        tx.coordinator == self.me
+            && Series::of(tx.number) == self.series
+            && tx.number.saturating_sub(self.series.base()) >= self.next
     }
 
     fn position(&self, tx: TxId) -> Option<usize> {
@@ -280,16 +299,14 @@ impl<W: Payload> Machine for Leader<W> {
     type Entry = Never;
     type Notice = Notice;
 
+    const CAPABILITIES: Capabilities = OTHER_STORES;
+
     fn configured_node(member: &Self::Config) -> Option<NodeId> {
         Some(member.me)
     }
 
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
-        Identity { cluster: self.config.commit.cluster, node: self.me }.persist(
-            &mut self.identified,
-            Cell::Identity,
-            cx,
-        );
+        self.persist_identity(cx);
         match input {
             // A leader persists no transactions, so there is nothing to resume. Nodes that wait for one will
             // inquire, and we then take it over.
@@ -316,7 +333,7 @@ impl<W: Payload> Leader<W> {
         self.me
     }
 
-    /// The next number, for a transaction or a round.
+    /// The counter from which the next transaction number or round is derived. It begins at 1.
     #[must_use]
     pub const fn next_number(&self) -> u64 {
         self.next

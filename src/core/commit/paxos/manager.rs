@@ -21,8 +21,9 @@ use crate::commit::message::Message as Said;
 use crate::commit::participant::{Cell, Entry, Notice, Participant, Phase, Request, Timer};
 use crate::durable::{DurableState, Image, Recover, RecoverError};
 use crate::id::NodeId;
-use crate::machine::{Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine};
+use crate::machine::{Capabilities, Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine};
 use crate::shared::Shared;
+use crate::versions::OTHER_STORES;
 
 /// A resource manager in any number of transactions. See [the module](crate::commit::paxos).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -132,6 +133,12 @@ impl<W: Payload> Machine for ResourceManager<W> {
     type Entry = Entry<W>;
     type Notice = Notice<W>;
 
+    const CAPABILITIES: Capabilities = OTHER_STORES;
+
+    fn for_peer(message: Message<W>, peer: Capabilities) -> Option<Message<W>> {
+        (peer.contains(OTHER_STORES) || !matches!(message, Message::OtherStore { .. })).then_some(message)
+    }
+
     fn configured_node(member: &Self::Config) -> Option<NodeId> {
         Some(member.me)
     }
@@ -208,6 +215,7 @@ impl Translator<'_> {
                 cx.send(self.from.unwrap_or(tx.coordinator), Message::Acknowledge { tx, heuristic_outcome });
             }
             Said::Inquire { tx, .. } => self.send_inquiry(tx, tx.coordinator, cx),
+            Said::OtherStore { tx } => cx.send(tx.coordinator, Message::OtherStore { tx }),
             // Drop inquiries to other resource managers, because a leader can get the outcome from the
             // acceptors. The participant sends none of the other messages here.
             Said::InquirePeer { .. }

@@ -118,6 +118,12 @@ pub enum Message<W> {
         /// The transaction.
         tx: TxId,
     },
+    /// Resource manager or acceptor to coordinator: it has dropped a prepare or a ballot, because it has worked for
+    /// another store with the same node id.
+    OtherStore {
+        /// The transaction.
+        tx: TxId,
+    },
 }
 
 impl<W> Message<W> {
@@ -137,6 +143,7 @@ impl<W> Message<W> {
             | Self::PresumedAbort { tx }
             | Self::Acknowledge { tx, .. }
             | Self::Inquire { tx, .. }
+            | Self::OtherStore { tx }
             | Self::Forget { tx } => *tx,
         }
     }
@@ -170,6 +177,7 @@ impl<W: Permute> Permute for Message<W> {
             | Self::Decision { tx, .. }
             | Self::PresumedAbort { tx }
             | Self::Acknowledge { tx, .. }
+            | Self::OtherStore { tx }
             | Self::Forget { tx } => tx,
         };
         tx.permute(by);

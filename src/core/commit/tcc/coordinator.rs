@@ -11,7 +11,8 @@ use crate::commit::coordinator as inner;
 use crate::commit::ids::{Mode, TxId};
 use crate::durable::{DurableState, Image, Recover, RecoverError};
 use crate::id::{NodeId, RequestId};
-use crate::machine::{Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine};
+use crate::machine::{Capabilities, Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine};
+use crate::versions::OTHER_STORES;
 
 pub use crate::commit::coordinator::{Cell, Entry, Notice, Phase, Refusal, Timer};
 pub use api::Request;
@@ -94,6 +95,8 @@ impl<W: Payload> Machine for Coordinator<W> {
     type Cell = Cell;
     type Entry = Entry;
     type Notice = Notice;
+
+    const CAPABILITIES: Capabilities = OTHER_STORES;
 
     fn configured_node(member: &Self::Config) -> Option<NodeId> {
         Some(member.me)

@@ -51,6 +51,11 @@ pub enum Message<W> {
         /// The transaction.
         tx: TxId,
     },
+    /// Service to coordinator: it has dropped a try, because it has worked for another store with the same node id.
+    OtherStore {
+        /// The transaction.
+        tx: TxId,
+    },
 }
 
 impl<W> Message<W> {
@@ -63,6 +68,7 @@ impl<W> Message<W> {
             | Self::Confirm { tx }
             | Self::Cancel { tx }
             | Self::Done { tx, .. }
+            | Self::OtherStore { tx }
             | Self::Stuck { tx } => *tx,
         }
     }
@@ -79,6 +85,7 @@ impl<W> Message<W> {
             Self::Confirm { tx } => Inner::Decision { tx, mode, outcome: Outcome::Commit },
             Self::Cancel { tx } => Inner::Decision { tx, mode, outcome: Outcome::Abort },
             Self::Done { tx, heuristic_outcome } => Inner::Acknowledge { tx, heuristic_outcome },
+            Self::OtherStore { tx } => Inner::OtherStore { tx },
             Self::Stuck { .. } => return None,
         })
     }
@@ -93,6 +100,7 @@ impl<W> Message<W> {
             Inner::Decision { tx, outcome: Outcome::Commit, .. } => Self::Confirm { tx },
             Inner::Decision { tx, outcome: Outcome::Abort, .. } => Self::Cancel { tx },
             Inner::Acknowledge { tx, heuristic_outcome } => Self::Done { tx, heuristic_outcome },
+            Inner::OtherStore { tx } => Self::OtherStore { tx },
             Inner::OnePhase { .. }
             | Inner::Inquire { .. }
             | Inner::InquirePeer { .. }

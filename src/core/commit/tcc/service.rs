@@ -17,8 +17,9 @@ use crate::durable::{DurableState, Image, Recover, RecoverError};
 use crate::id::NodeId;
 #[cfg(feature = "check")]
 use crate::id::{Permutation, Permute};
-use crate::machine::{Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine};
+use crate::machine::{Capabilities, Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine};
 use crate::shared::Shared;
+use crate::versions::OTHER_STORES;
 
 pub use crate::commit::participant::{Cell, Entry, Phase, Refusal};
 pub use api::{Notice, Request, Timer};
@@ -108,6 +109,12 @@ impl<W: Payload> Machine for Service<W> {
     type Cell = Cell;
     type Entry = Entry<W>;
     type Notice = Notice<W>;
+
+    const CAPABILITIES: Capabilities = OTHER_STORES;
+
+    fn for_peer(message: Message<W>, peer: Capabilities) -> Option<Message<W>> {
+        (peer.contains(OTHER_STORES) || !matches!(message, Message::OtherStore { .. })).then_some(message)
+    }
 
     fn configured_node(member: &Self::Config) -> Option<NodeId> {
         Some(member.me)

@@ -195,7 +195,7 @@ fn a_write_off_that_fits_no_command_is_refused() {
         });
         let ask = async |transactions: &Transactions<i64>| {
             let mut last = 0;
-            for _ in 0..200 {
+            for _ in 0..100 {
                 for reply in [(); 20].map(|()| transactions.run([("a", 1)])) {
                     last = reply.await.unwrap().number.max(last);
                 }

@@ -135,6 +135,12 @@ impl<W: Payload> Acceptor<W> {
                 cx.send(from, Message::Finished { tx });
                 return false;
             }
+            // Nobody can ever decide this transaction, so the leader that began it must stop waiting.
+            Lookup::BelowWatermark if from == tx.coordinator && self.has_watermark_of_other_store(tx) => {
+                reject(from, Rejection::OtherStore, cx);
+                cx.send(from, Message::OtherStore { tx });
+                return false;
+            }
             Lookup::BelowWatermark => {
                 reject(from, Rejection::TooLate, cx);
                 return false;

@@ -7,6 +7,7 @@ use super::{Acceptor, Notice};
 use crate::Payload;
 use crate::commit::ids::{Nodes, TxId};
 use crate::commit::paxos::ballot::{Ballot, Instances};
+use crate::commit::series::Series;
 use crate::id::NodeId;
 use crate::machine::Context;
 
@@ -62,6 +63,12 @@ pub(super) enum Lookup<'a> {
 }
 
 impl<W: Payload> Acceptor<W> {
+    /// Whether the low watermark of the coordinator of `tx` is in another series (see `commit/series.rs`).
+    pub(super) fn has_watermark_of_other_store(&self, tx: TxId) -> bool {
+        let origin = self.origin(tx.coordinator).ok().and_then(|at| self.origins.get(at));
+        origin.is_some_and(|origin| Series::of(origin.finished.low_watermark) != Series::of(tx.number))
+    }
+
     pub(super) fn lookup(&self, tx: TxId) -> Lookup<'_> {
         let origin = self.origin(tx.coordinator).ok().and_then(|at| self.origins.get(at));
         let Some(origin) = origin else { return Lookup::Unknown };

@@ -82,7 +82,8 @@ pub enum Notice {
         outcome: Outcome,
     },
     /// Another leader finished a transaction that was begun here, and the acceptors have already forgotten
-    /// its outcome. Only the resource managers can tell what it was.
+    /// its outcome. Only the resource managers can tell what it was. Or an acceptor has
+    /// [refused this store](Self::StoreReplaced).
     OutcomeUnknown {
         /// The transaction.
         tx: TxId,
@@ -135,6 +136,17 @@ pub enum Notice {
         from: NodeId,
         /// What was wrong.
         reason: Rejection,
+    },
+    /// A node has refused a transaction, because it has worked for another store with this node id. Each new
+    /// transaction is [refused](Refusal::StoreReplaced) until the next restart, so create a leader with a new id.
+    ///
+    /// The transaction aborts. But if an acceptor has refused it, its outcome is unknown, and an operator may have
+    /// to resolve it at the resource managers that have voted.
+    StoreReplaced {
+        /// The transaction.
+        tx: TxId,
+        /// The resource manager or the acceptor.
+        participant: NodeId,
     },
 }
 

@@ -39,7 +39,7 @@ impl<W: Payload> Leader<W> {
             // We drop the inquiry and change nothing, so the notice need not wait for an fsync.
             return cx.notify_immediate(Notice::Overloaded { tx });
         }
-        if self.next > MAX_ROUND {
+        if self.series.round(self.next) > MAX_ROUND {
             // We have run out of round numbers, so we cannot begin a ballot. Don't add the transaction,
             // because it would stay in the table for ever.
             return cx.notify(Notice::Exhausted { tx });
@@ -68,10 +68,11 @@ impl<W: Payload> Leader<W> {
             Some(Phase::Voting) => Ballot::ZERO,
             Some(Phase::Promising { .. } | Phase::Proposing { .. } | Phase::Decided(_)) | None => return,
         };
-        let Some(round) = self.allocate_number(above.round.saturating_add(1), cx) else {
+        let Some(counter) = self.allocate_number(self.series.counter(above.round).saturating_add(1), cx)
+        else {
             return cx.notify(Notice::Exhausted { tx });
         };
-        let ballot = Ballot { round, rank: self.rank };
+        let ballot = Ballot { round: self.series.round(counter), rank: self.rank };
         let Some(at) = self.position(tx) else { return };
         self.drop_work(at);
         let Some(transaction) = self.transactions.get_mut(at) else { return };
@@ -239,17 +240,18 @@ impl<W: Payload> Leader<W> {
         self.transactions.iter().skip(at).find(|it| wanted(&it.phase)).map(|it| it.tx)
     }
 
-    /// Allocates a transaction number or round that is at least `least` and that we have never used, or
+    /// Allocates a value of the counter that is at least `least` and that we have never used, or
     /// returns `None` if the numbers are exhausted. The reservation is persisted first, so a message with the
     /// number is held back until a crash can no longer make us reuse it.
     pub(super) fn allocate_number(&mut self, least: u64, cx: &mut impl Context<Self>) -> Option<u64> {
         let number = self.next.max(least);
-        if number > MAX_ROUND {
+        if self.series.round(number) > MAX_ROUND {
             return None;
         }
         self.next = number.saturating_add(1);
         if number > self.reserved {
-            self.reserved = number.saturating_add(self.config.commit.numbers_reserved.saturating_sub(1));
+            let count = self.series.reservation(self.config.commit.numbers_reserved);
+            self.reserved = number.saturating_add(count.saturating_sub(1));
             self.persist_reserved(cx);
         }
         Some(number)

@@ -28,7 +28,7 @@ impl<W: Payload> Leader<W> {
             // A refusal only says that nothing changed, so it need not wait for an fsync.
             Err(reason) => return cx.notify_immediate(Notice::Refused { id, reason }),
         };
-        let tx = TxId { coordinator: self.me, number };
+        let tx = TxId { coordinator: self.me, number: self.series.base().saturating_add(number) };
         let branch = |(node, work)| Branch { node, work: Some(work), vote: None, by: SlotSet::EMPTY };
         let transaction = Transaction {
             tx,
@@ -50,6 +50,9 @@ impl<W: Payload> Leader<W> {
     /// Checks whether a new transaction with these branches may begin, and returns the total size of its
     /// work.
     fn validate_branches(&self, branches: &[(NodeId, W)], cx: &impl Context<Self>) -> Result<usize, Refusal> {
+        if self.is_refused {
+            return Err(Refusal::StoreReplaced);
+        }
         let is_manager = |node| self.config.is_manager(node);
         let tx = TxId { coordinator: self.me, number: 0 };
         let prepare = |work: &W| Message::Prepare { tx, managers: Default::default(), work: work.clone() };
@@ -72,6 +75,23 @@ impl<W: Payload> Leader<W> {
         }
         cx.notify(Notice::Accepted { id });
         self.begin_ballot(tx, cx);
+    }
+
+    /// Handles another node's refusal of this store. We begin nothing new, but still take transactions over.
+    pub(super) fn on_other_store(&mut self, from: NodeId, tx: TxId, cx: &mut impl Context<Self>) {
+        if self.transaction_mut(tx).is_none_or(|it| !it.begun_here || matches!(it.phase, Phase::Decided(_))) {
+            return;
+        }
+        self.is_refused = true;
+        cx.notify(Notice::StoreReplaced { tx, participant: from });
+        if self.config.slot(from).is_some() {
+            // This acceptor takes part in no ballot, and the others probably have the same low watermark.
+            self.remove(tx);
+            cx.notify(Notice::OutcomeUnknown { tx });
+            cx.notify(Notice::Forgotten { tx });
+        } else if self.phase(tx) == Some(Phase::Voting) {
+            self.begin_ballot(tx, cx);
+        }
     }
 
     /// Sets the timers that are needed and not yet set.

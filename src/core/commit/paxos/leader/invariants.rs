@@ -47,7 +47,7 @@ impl<W: Payload> Leader<W> {
     fn check_tx_id(&self, transaction: &Transaction<W>) -> Result<(), &'static str> {
         let Transaction { tx, begun_here, branches, .. } = transaction;
         let mine = tx.coordinator == self.me;
-        if self.config.check_tx_id(*tx).is_err() || *begun_here && !mine || mine && tx.number >= self.next {
+        if self.config.check_tx_id(*tx).is_err() || *begun_here && !mine || self.is_yet_to_begin(*tx) {
             return Err("a transaction was never begun");
         }
         match self.config.check_managers(branches.iter().map(|branch| branch.node)) {
@@ -58,7 +58,9 @@ impl<W: Payload> Leader<W> {
 
     fn check_phase(&self, transaction: &Transaction<W>) -> Result<(), &'static str> {
         let Transaction { begun_here, phase, branches, .. } = transaction;
-        let mine = |ballot: &Ballot| ballot.rank == self.rank && (1..self.next).contains(&ballot.round);
+        let mine = |ballot: &Ballot| {
+            ballot.rank == self.rank && (1..self.next).contains(&self.series.counter(ballot.round))
+        };
         let quorum = self.config.quorum();
         let chosen = |branch: &Branch<W>| branch.by.len() >= quorum;
         match phase {
@@ -108,7 +110,8 @@ impl<W: Payload> Leader<W> {
 #[cfg(feature = "serde")]
 crate::serial::deserialize_checked!(
     Leader<W: Payload> {
-        me, rank, config, identified, next, reserved, transactions, bytes, armed, #[serde(default)] congestion
+        me, rank, config, identified, next, reserved, transactions, bytes, armed, #[serde(default)] congestion,
+        #[serde(default)] series, #[serde(default)] is_refused
     }
     |node| node.config.validate(node.me, super::Role::Leader), node.check()
 );

@@ -5,10 +5,26 @@ use super::Leader;
 use crate::Payload;
 use crate::commit::coordinator::{Cell, RESERVED, read_reserved_number};
 use crate::commit::paxos::config::Member;
-use crate::durable::{DurableState, Identity, Image, Record, Recover, RecoverError};
+use crate::commit::series::Series;
+use crate::durable::{DurableState, IDENTITY, Identity, Image, Record, Recover, RecoverError};
 use crate::machine::{Context, Never};
 
 impl<W: Payload> Leader<W> {
+    /// Picks the series of a new store. It shares a record with the identity, so that no crash can leave a new
+    /// store that looks like one of an earlier release.
+    pub(super) fn persist_identity(&mut self, cx: &mut impl Context<Self>) {
+        if !self.identified {
+            self.series = Series::pick(cx);
+        }
+        let base = self.series.base();
+        let cell = |owner| if base == 0 { Cell::Identity(owner) } else { Cell::Numbered { owner, base } };
+        Identity { cluster: self.config.commit.cluster, node: self.me }.persist(
+            &mut self.identified,
+            cell,
+            cx,
+        );
+    }
+
     pub(super) fn persist_reserved(&self, cx: &mut impl Context<Self>) {
         cx.persist(Record::Put { cell: RESERVED, value: Cell::Reserved { upto: self.reserved } });
     }
@@ -27,13 +43,16 @@ impl<W: Payload> Recover for Leader<W> {
         node.identified = found.is_some();
         node.reserved = found.unwrap_or(0);
         node.next = node.reserved.saturating_add(1);
+        if let Some(Cell::Numbered { base, .. }) = stored.cell(IDENTITY)? {
+            node.series = Series::of(base);
+        }
         Ok(node)
     }
 
     fn check_durable_state(&self, image: &Image<Cell, Never>) -> Result<(), &'static str> {
         let member = self.config.member(self.me);
         let durable = Self::recover(member, image, 0).map_err(|_| "the durable state cannot be recovered")?;
-        if durable.identified != self.identified {
+        if durable.identified != self.identified || durable.series != self.series {
             return Err("the durable identity differs");
         }
         if durable.reserved == self.reserved { Ok(()) } else { Err("the durable reservation differs") }
