@@ -122,7 +122,7 @@ pub(crate) fn setup<P: Protocol>(level: Level) -> (NewDiskSpec<P>, Limits) {
     (NewDiskSpec { protocol: PhantomData }, Limits { wrong_starts: Some(1), ..limits })
 }
 
-/// The cells that a coordinator writes to an empty disk for a first transaction that nobody hears of.
+/// The cells that a coordinator writes to an empty disk for a first transaction whose prepares are lost.
 ///
 /// A world cannot explore the random choice of a new store. So we let the shipped code make it here, and give
 /// each store another result.

@@ -28,7 +28,7 @@ fn a_batch_of_4000_commits_at_resources_without_a_bound() {
     });
 }
 
-/// The bound is that of the guide's first program. Bob serves 10 transfers a second.
+/// Bob serves 10 transfers a second.
 #[test]
 #[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_bounded_resource_serves_its_capacity_and_recovers() {

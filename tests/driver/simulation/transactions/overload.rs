@@ -19,7 +19,6 @@ pub(super) fn assert_recovered(report: &Report) {
 
 fn assert_serves_its_capacity(load: Load) {
     load.check(|report| {
-        eprintln!("TMP double {report:?}");
         assert!(report.commits_per_second() >= 0.75 * f64::from(CAPACITY), "{report:?}");
         assert!(report.errors().any(|error| matches!(error, Error::Busy)), "{report:?}");
     });
@@ -65,7 +64,6 @@ fn forwarded_transactions_commit_under_overload() {
 }
 
 pub(super) fn assert_keeps_its_goodput(report: &Report) {
-    eprintln!("TMP {report:?}");
     assert!(report.commits_per_second() >= 0.85 * f64::from(CAPACITY), "{report:?}");
 }
 
@@ -107,7 +105,6 @@ fn slow_fsyncs_fail_no_transaction() {
     for is_local in [false, true] {
         let mishap = Mishap::SlowDisks(Duration::from_millis(600));
         Load { per_second: 50, is_local, mishap, ..HEALTHY }.check(|report| {
-            eprintln!("TMP fsync {report:?}");
             assert_eq!(report.errors().count(), 0, "{report:?}");
         });
     }
