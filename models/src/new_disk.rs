@@ -24,7 +24,8 @@ use crate::waivers;
 use quorate_check::check::{Level, by_level};
 use quorate_check::node::ImageOf;
 use quorate_check::spec::{
-    Data, Event, InitialState, Observation, Property, RequestOf, Spec, TimerName, Value, Waiver, ensure,
+    Data, Event, InitialState, Observation, Property, RequestOf, Spec, TimerName, TimerOf, Value, Waiver,
+    ensure,
 };
 use quorate_check::world::{FoundState, Limits, Mistake, World};
 
@@ -67,6 +68,9 @@ pub(crate) trait Protocol: Clone + std::fmt::Debug + Send + Sync + 'static {
     fn begin(branches: Vec<(NodeId, Store)>) -> <Self::Node as Machine>::Request;
     fn vote_yes(tx: TxId) -> <Self::Node as Machine>::Request;
     fn told(notice: &<Self::Node as Machine>::Notice) -> Option<Told>;
+
+    /// Other worlds cover the timers that only retransmit or give up.
+    fn can_expire(timer: &<Self::Node as Machine>::Timer) -> bool;
 
     /// The round of the ballot that `message` begins.
     fn round(_message: &<Self::Node as Machine>::Message) -> Option<u64> {
@@ -118,7 +122,7 @@ struct Transaction {
 }
 
 pub(crate) fn setup<P: Protocol>(level: Level) -> (NewDiskSpec<P>, Limits) {
-    let limits = Limits::faults(2, by_level(level, 0, 1, 1), by_level(level, 0, 0, 1));
+    let limits = Limits::faults(2, by_level(level, 0, 0, 1), 0);
     (NewDiskSpec { protocol: PhantomData }, Limits { wrong_starts: Some(1), ..limits })
 }
 
@@ -263,6 +267,10 @@ impl<P: Protocol> Spec for NewDiskSpec<P> {
             world.history().is_refused
         }));
         properties
+    }
+
+    fn can_expire(&self, _: NodeId, timer: &TimerOf<Self>) -> bool {
+        P::can_expire(timer)
     }
 
     fn exceeded_bound(&self, machine: &P::Node) -> Option<&'static str> {

@@ -17,6 +17,7 @@ const ALICE: NodeId = NodeId(1);
 const BOB: NodeId = NodeId(2);
 
 type RequestOf<P> = <<P as Protocol>::Node as Machine>::Request;
+type TimerOf<P> = <<P as Protocol>::Node as Machine>::Timer;
 type NoticeOf<P> = <<P as Protocol>::Node as Machine>::Notice;
 
 const fn told_by_coordinator(notice: &coordinator::Notice) -> Option<Told> {
@@ -66,6 +67,10 @@ impl Protocol for TwoPhase {
         Either::Left(coordinator::Request::Begin { id: ID, mode: Mode::PresumedAbort, branches })
     }
 
+    fn can_expire(timer: &TimerOf<Self>) -> bool {
+        *timer == Either::Right(participant::Timer::Inquiry)
+    }
+
     fn vote_yes(tx: TxId) -> RequestOf<Self> {
         Either::Right(participant::Request::Vote { tx, vote: Vote::Yes })
     }
@@ -106,6 +111,10 @@ impl Protocol for Tcc {
 
     fn begin(branches: Vec<(NodeId, Store)>) -> RequestOf<Self> {
         Either::Left(tcc::coordinator::Request::Begin { id: ID, branches })
+    }
+
+    fn can_expire(timer: &TimerOf<Self>) -> bool {
+        *timer == Either::Left(coordinator::Timer::Votes)
     }
 
     fn vote_yes(tx: TxId) -> RequestOf<Self> {
@@ -153,6 +162,15 @@ impl Protocol for PaxosCommit {
 
     fn begin(branches: Vec<(NodeId, Store)>) -> RequestOf<Self> {
         Either::Left(paxos::leader::Request::Begin { id: ID, branches })
+    }
+
+    /// A leader begins a ballot after its own timeout, or for a resource manager that is in doubt.
+    fn can_expire(timer: &TimerOf<Self>) -> bool {
+        matches!(
+            timer,
+            Either::Left(paxos::leader::Timer::Votes)
+                | Either::Right(Either::Left(participant::Timer::Inquiry))
+        )
     }
 
     fn vote_yes(tx: TxId) -> RequestOf<Self> {

@@ -151,7 +151,10 @@ fn a_restart_stays_in_the_series_of_its_store() {
 
 #[test]
 fn an_older_release_is_not_sent_the_refusal() {
-    fn check<M: Machine<Message: Clone + PartialEq + std::fmt::Debug>>(message: M::Message, reader: Capabilities) {
+    fn check<M: Machine<Message: Clone + PartialEq + std::fmt::Debug>>(
+        message: M::Message,
+        reader: Capabilities,
+    ) {
         assert_eq!(M::for_peer(message.clone(), Capabilities::NONE), None);
         assert_eq!(M::for_peer(message.clone(), reader), Some(message));
     }

@@ -10,7 +10,7 @@ use quorate::either::Notice::{Left, Right};
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::internal::commit::{Catalog, Slot};
 use quorate::on_raft::Replicated;
-use quorate::testing::Cluster;
+use quorate::testing::{Cluster, Random};
 
 use super::two_phase::Site;
 use crate::generated::dice::Dice;
@@ -147,7 +147,8 @@ fn write_off(config: &Config, dice: &mut Dice) {
     let report_bytes = 32 + 4 * count;
     let limit = 32 + dice.pick(&[1, 2]) * report_bytes - dice.index(2);
     Coordinator::<u32>::fit_to_records(&mut member, limit);
-    let mut cluster = Cluster::<Site>::new(0);
+    // Without randomness the transactions are numbered from 1, so each number takes one byte.
+    let mut cluster = Cluster::<Site>::with_application(Random::Fixed(0), ());
     cluster.add(ME, Either::Left(member));
     for participant in PARTICIPANTS.into_iter().flat_map(|node| vec![node; count]) {
         let begin = Request::Begin { id: ID, mode: Mode::PresumedNothing, branches: vec![(participant, 0)] };

@@ -11,7 +11,7 @@ use quorate::commit::{Config, Member, Message, Mode, Nodes, Outcome, TxId, Vote,
 use quorate::either::Either;
 use quorate::either::Notice::{Left, Right};
 use quorate::id::{ClusterId, NodeId, RequestId};
-use quorate::testing::{Cluster, Testable};
+use quorate::testing::{Cluster, Random, Testable};
 
 use crate::generated::dice::Dice;
 use crate::generated::generator::Generator;
@@ -39,6 +39,7 @@ pub(super) const REASONS: Generator = Generator {
 /// A sender, a receiver, a message, and the reason for its rejection.
 type Case<M> = (NodeId, NodeId, M, Rejection);
 
+/// The clusters below have no randomness, so their transactions are numbered from 1.
 const fn tx(number: u64) -> TxId {
     TxId { coordinator: C, number }
 }
@@ -52,7 +53,7 @@ fn reject_in_two_phases(dice: &mut Dice) {
     let mut config = Config::new(ClusterId(7), [C, OTHER, P, Q, IDLE]);
     config.max_participants = 2;
     let config = Arc::new(config);
-    let mut cluster = Cluster::<super::two_phase::Site>::new(0);
+    let mut cluster = Cluster::<super::two_phase::Site>::with_application(Random::Fixed(0), ());
     cluster.add(C, Either::Left(Member { me: C, config: config.clone() }));
     cluster.add(P, Either::Right(Member { me: P, config }));
     let mode = dice.pick(&[Mode::PresumedAbort, Mode::PresumedCommit]);
@@ -106,7 +107,7 @@ fn reject_in_paxos(dice: &mut Dice) {
     let mut config = paxos::Config::new(ClusterId(7), [C, OTHER], [ACCEPTOR], [P, Q, IDLE]);
     config.commit.max_participants = 2;
     let config = Arc::new(config);
-    let mut cluster = Cluster::new(0);
+    let mut cluster = Cluster::with_application(Random::Fixed(0), ());
     [C, ACCEPTOR, P].into_iter().for_each(|id| cluster.add_node(super::paxos::node(id, &config)));
     cluster.request(C, Either::Right(leader::Request::Begin { id: ID, branches: vec![(P, 0), (Q, 0)] }));
     cluster.deliver_all();
