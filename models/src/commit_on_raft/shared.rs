@@ -32,6 +32,8 @@ const ATOMIC: &str = "no leader aborts a branch that a leader commits";
 const BARRED: &str = "the scan aborts only after an entry that follows its list has committed";
 /// The scan never mistakes a branch of a committed transaction for an orphan.
 const ORPHANS: &str = "the scan reports no branch that has committed";
+/// A deposed leader sees the numbers of its successor, and must not conclude that the log has lost them.
+const UP_TO_DATE: &str = "no leader takes the log for an older copy";
 /// A request is prepared at most once at each resource, and no branch id is used twice.
 const ONCE: &str = "a request is prepared at most once, under a new id";
 /// The outcome that a caller is told matches what the databases do.
@@ -180,8 +182,10 @@ impl PlainSpec for SharedSpec {
     }
 
     fn properties(&self) -> Vec<Property<Plain<Self>>> {
-        let mut properties =
-            Vec::from([ATOMIC, VALID, ORPHANS, ONCE, TRUE_ANSWER, FINISHES, RECEIPT].map(Property::observed));
+        let mut properties = Vec::from(
+            [ATOMIC, VALID, ORPHANS, UP_TO_DATE, ONCE, TRUE_ANSWER, FINISHES, RECEIPT]
+                .map(Property::observed),
+        );
         properties.push(Property::<Plain<Self>>::sometimes("a forwarded transaction commits", |world| {
             world.history().told.values().any(|is_commit| *is_commit)
         }));

@@ -22,7 +22,7 @@ use super::group::{Group, NODES, Node, Partition, RESOURCES, hosted_config, raft
 use super::served::{SERVED, Served, ServedHost};
 use super::{
     ATOMIC, Act, BARRED, BOUNDED, FAIR, FINISHES, ONCE, ORPHANS, RECEIPT, REPORTED, SHARE, SharedSpec,
-    TRUE_ANSWER, VALID,
+    TRUE_ANSWER, UP_TO_DATE, VALID,
 };
 
 pub(super) use incidents::Incident;
@@ -400,6 +400,7 @@ impl Site {
 
     fn on_report(&mut self, node: NodeId, event: &Event) -> Checked {
         self.has_reported_damage |= matches!(event, Event::HeuristicDamage { .. });
+        ensure(!matches!(event, Event::OutdatedStore(_)), UP_TO_DATE)?;
         let Event::OrphanAborted { tx, .. } = event else { return Ok(()) };
         self.has_aborted_an_orphan = true;
         let is_barred = self.barriers.get(&node).is_some_and(|entry| self.group.commit_index(node) >= *entry);

@@ -332,6 +332,9 @@ impl Contract {
             Event::Rejected { reason, .. } => {
                 return assert_eq!(*reason, Rejection::TooLate, "a valid message");
             }
+            Event::StoreReplaced { .. } | Event::OutdatedStore(_) => {
+                panic!("the store is the original: {event}")
+            }
             _ => return,
         });
     }
