@@ -14,7 +14,7 @@ use super::{COORDINATOR, DiskOf, Protocol, Store, Told};
 const CLUSTER: ClusterId = ClusterId(1);
 const ID: RequestId = RequestId(0);
 const ALICE: NodeId = NodeId(1);
-const BOB: NodeId = NodeId(2);
+const ACCEPTOR: NodeId = NodeId(2);
 
 type RequestOf<P> = <<P as Protocol>::Node as Machine>::Request;
 type TimerOf<P> = <<P as Protocol>::Node as Machine>::Timer;
@@ -38,18 +38,19 @@ const fn told_by_participant(notice: &participant::Notice<Store>) -> Option<Told
     }
 }
 
-/// Two participants, so that one can be in doubt about a commit of the other.
+/// One participant, which takes two phases because nothing is presumed. It can be in doubt about a commit that the
+/// original store has reported.
 #[derive(Clone, Debug)]
 pub(crate) struct TwoPhase;
 
 impl Protocol for TwoPhase {
     type Node = Either<commit::Coordinator<Store>, commit::Participant<Store>>;
 
-    const NODES: usize = 3;
-    const PARTICIPANTS: &[NodeId] = &[ALICE, BOB];
+    const NODES: usize = 2;
+    const PARTICIPANTS: &[NodeId] = &[ALICE];
 
     fn recover(me: NodeId, disk: &DiskOf<Self>) -> Result<Self::Node, RecoverError> {
-        let mut config = commit::Config::new(CLUSTER, [COORDINATOR, ALICE, BOB]);
+        let mut config = commit::Config::new(CLUSTER, [COORDINATOR, ALICE]);
         config.numbers_reserved = 1;
         let member = commit::Member { me, config: Arc::new(config) };
         Recover::recover(
@@ -64,11 +65,11 @@ impl Protocol for TwoPhase {
     }
 
     fn begin(branches: Vec<(NodeId, Store)>) -> RequestOf<Self> {
-        Either::Left(coordinator::Request::Begin { id: ID, mode: Mode::PresumedAbort, branches })
+        Either::Left(coordinator::Request::Begin { id: ID, mode: Mode::PresumedNothing, branches })
     }
 
     fn can_expire(timer: &TimerOf<Self>) -> bool {
-        *timer == Either::Right(participant::Timer::Inquiry)
+        matches!(timer, Either::Left(coordinator::Timer::Votes) | Either::Right(participant::Timer::Inquiry))
     }
 
     fn vote_yes(tx: TxId) -> RequestOf<Self> {
@@ -84,7 +85,7 @@ impl Protocol for TwoPhase {
     }
 }
 
-/// Services do not talk to each other, so one is enough.
+/// One service.
 #[derive(Clone, Debug)]
 pub(crate) struct Tcc;
 
@@ -145,7 +146,7 @@ impl Protocol for PaxosCommit {
     const PARTICIPANTS: &[NodeId] = &[ALICE];
 
     fn recover(me: NodeId, disk: &DiskOf<Self>) -> Result<Self::Node, RecoverError> {
-        let mut config = paxos::Config::new(CLUSTER, [COORDINATOR], [BOB], [ALICE]);
+        let mut config = paxos::Config::new(CLUSTER, [COORDINATOR], [ACCEPTOR], [ALICE]);
         config.commit.numbers_reserved = 1;
         let member = paxos::Member { me, config: Arc::new(config) };
         let role = match me {

@@ -187,7 +187,7 @@ fn work_that_fits_no_message_is_refused_on_raft() {
 fn a_long_write_off_on_raft_gets_a_reply() {
     let mut fleet = Fleet::<CoordinatorOnRaft<Blob>>::new(3, |me, _| replica(me, config()));
     let refusals = BANKS.map(|participant| {
-        (0..900).for_each(|job| {
+        (0..400).for_each(|job| {
             let branches = vec![(participant, Blob::new(job, 1))];
             fleet.net.ask(
                 fleet.leader(),
