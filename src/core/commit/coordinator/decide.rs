@@ -32,6 +32,7 @@ impl<W: Payload> Coordinator<W> {
         branch.vote = Some(vote);
         if let Some(work) = branch.work.take() {
             self.bytes = self.bytes.saturating_sub(work.size_bytes());
+            self.congestion.on_vote(&[from], work.size_bytes(), transaction.age);
         }
         if vote == Vote::No {
             return self.abort(tx.number, cx);
@@ -40,6 +41,22 @@ impl<W: Payload> Coordinator<W> {
         // A no vote aborts immediately (above), so if everybody has voted, all votes are yes or read-only.
         if transaction.branches.iter().all(|branch| branch.vote.is_some()) {
             self.decide(at, tx, Outcome::Commit, cx);
+        }
+    }
+
+    /// Handles a participant's refusal of this store. We begin nothing new, but finish what we have decided.
+    pub(super) fn on_other_store(&mut self, from: NodeId, tx: TxId, cx: &mut impl Context<Self>) {
+        let Some(phase @ (Phase::Collecting | Phase::OnePhase)) = self.phase(tx) else { return };
+        if self.participants(tx).all(|(node, _)| node != from) {
+            return reject(from, Rejection::NotAParticipant, cx);
+        }
+        self.is_refused = true;
+        cx.notify(Notice::StoreReplaced { tx, participant: from });
+        // The refusal is no promise: after a rollback to an older release, the participant would accept a copy of
+        // the prepare. So it must get the abort like any other, and in one phase it may yet commit.
+        match phase {
+            Phase::OnePhase => self.on_answer(from, tx, None, cx),
+            Phase::Collecting | Phase::Decided(_) => self.abort(tx.number, cx),
         }
     }
 
@@ -93,7 +110,9 @@ impl<W: Payload> Coordinator<W> {
     fn cancel_unused_timers(&self, cx: &mut impl Context<Self>) {
         if self.transactions.is_empty() {
             cx.cancel_timer(Timer::Votes);
-            cx.cancel_timer(Timer::Resend);
+            if self.congestion.is_idle() {
+                cx.cancel_timer(Timer::Resend);
+            }
         }
     }
 
@@ -181,6 +200,9 @@ impl<W: Payload> Coordinator<W> {
         }
         if transaction.branches.iter().all(|branch| branch.node != from) {
             return reject(from, Rejection::NotAParticipant, cx);
+        }
+        for work in transaction.branches.iter().filter_map(|branch| branch.work.as_ref()) {
+            self.congestion.on_vote(&[from], work.size_bytes(), transaction.age);
         }
         drop_work(transaction, &mut self.bytes);
         cx.notify(match outcome {

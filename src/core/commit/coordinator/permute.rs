@@ -9,6 +9,7 @@ impl<W: Permute + Clone> Permute for Coordinator<W> {
         self.journal.permute(by);
         self.written_off.permute(by);
         self.written_off.sort_unstable();
+        self.congestion.permute(by);
         for transaction in &mut self.transactions {
             transaction.unasked.permute(by);
             transaction.branches.permute(by);
@@ -20,7 +21,7 @@ impl<W: Permute + Clone> Permute for Coordinator<W> {
 impl Permute for Cell {
     fn permute(&mut self, by: &Permutation<'_>) {
         match self {
-            Self::Identity(owner) => owner.permute(by),
+            Self::Identity(owner) | Self::Numbered { owner, .. } => owner.permute(by),
             Self::Reserved { .. } => {}
             Self::WrittenOff { owner, participants } => {
                 owner.permute(by);

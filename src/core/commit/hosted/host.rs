@@ -2,8 +2,8 @@
 //! of a served resource), and a participant for each local resource.
 //!
 //! The host makes no protocol decisions. It maps each machine's records to its own part of the store (see
-//! `records.rs`), and acts as the network between the machines. Towards remote resources, it applies
-//! congestion control (see `congestion.rs`).
+//! `records.rs`), and acts as the network between the machines. It queues the transactions that an
+//! overloaded resource cannot take yet (see `backlog.rs`).
 //!
 //! **Local messages are delivered within the same step, before the sender's records are durable.** This is
 //! safe because all machines write through one ledger, in order. Whatever the receiver persists or emits
@@ -22,14 +22,13 @@ use alloc::vec::Vec;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::congestion::Congestion;
+use super::backlog::Backlog;
 use super::receipts::{Receipt, Receipts};
 use super::records::{AdapterCell, CATALOG, Catalog, MISPLACED, Part, RECEIPTS, Slot, Stored};
+use super::role::Main;
 use super::shape::{ShapeError, ShapeTracker};
 use crate::Payload;
-use crate::commit::{
-    Config, Coordinator, Member, Message, Nodes, Participant, TxId, Vote, coordinator, participant,
-};
+use crate::commit::{Config, Member, Message, Nodes, Participant, TxId, Vote, coordinator, participant};
 use crate::durable::{DurableState, Record, Recover, RecoverError, replay};
 use crate::id::{NodeId, RequestId};
 use crate::machine::inner::InnerContext;
@@ -90,6 +89,8 @@ pub enum Notice<W> {
         work: W,
         class: Nodes,
     },
+    /// This resource has a transaction that the coordinator's store cannot have begun. The node must stop.
+    Outdated(TxId, NodeId),
 }
 
 impl<W> Notice<W> {
@@ -119,102 +120,6 @@ pub enum Timer<T> {
     Tick,
 }
 
-/// The machine that other nodes see: a coordinator, or the participant of a served resource.
-pub trait Main<W: Work>:
-    Recover<
-        Config = Member,
-        Message = Message<W>,
-        Cell: Serialize + DeserializeOwned,
-        Entry: Clone + Serialize + DeserializeOwned,
-    >
-{
-    fn own_request(request: Request<W>) -> Option<Self::Request>;
-    fn host_notice(notice: Self::Notice) -> Notice<W>;
-    fn has_written_off(&self, node: NodeId) -> bool;
-    fn as_participant(&self) -> Option<&Participant<W>>;
-    fn participant_entry(entry: Self::Entry) -> Option<participant::Entry<W>>;
-    fn unfinished(&self) -> usize;
-
-    /// The transactions that will abort when this machine handles `input`, each with the participant whose
-    /// yes vote is missing. This is only used to name that participant in the caller's error.
-    fn lacking_votes(&self, _input: &InputOf<Self>) -> Vec<(TxId, NodeId)> {
-        Vec::new()
-    }
-
-    /// Whether `input` is the coordinator's resend timer.
-    fn is_resend_timer(_input: &InputOf<Self>) -> bool {
-        false
-    }
-}
-
-impl<W: Work> Main<W> for Coordinator<W> {
-    fn own_request(request: Request<W>) -> Option<Self::Request> {
-        if let Request::Coordinator(request) = request { Some(request) } else { None }
-    }
-
-    fn host_notice(notice: Self::Notice) -> Notice<W> {
-        Notice::Coordinator(notice)
-    }
-
-    fn has_written_off(&self, node: NodeId) -> bool {
-        self.is_written_off(node)
-    }
-
-    fn as_participant(&self) -> Option<&Participant<W>> {
-        None
-    }
-
-    fn participant_entry(_: Self::Entry) -> Option<participant::Entry<W>> {
-        None
-    }
-
-    fn unfinished(&self) -> usize {
-        self.in_flight()
-    }
-
-    fn lacking_votes(&self, input: &InputOf<Self>) -> Vec<(TxId, NodeId)> {
-        match *input {
-            Input::Timer(coordinator::Timer::Votes) => self.overdue_votes().collect(),
-            Input::Message { from, message: Message::Vote { tx, vote: Vote::No } }
-                if self.phase(tx) == Some(coordinator::Phase::Collecting) =>
-            {
-                alloc::vec![(tx, from)]
-            }
-            _ => Vec::new(),
-        }
-    }
-
-    fn is_resend_timer(input: &InputOf<Self>) -> bool {
-        matches!(input, Input::Timer(coordinator::Timer::Resend))
-    }
-}
-
-impl<W: Work> Main<W> for Participant<W> {
-    fn own_request(request: Request<W>) -> Option<Self::Request> {
-        if let Request::Participant(_, request) = request { Some(request) } else { None }
-    }
-
-    fn host_notice(notice: Self::Notice) -> Notice<W> {
-        Notice::Participant(Slot::MAIN, notice)
-    }
-
-    fn has_written_off(&self, _: NodeId) -> bool {
-        false
-    }
-
-    fn as_participant(&self) -> Option<&Self> {
-        Some(self)
-    }
-
-    fn participant_entry(entry: Self::Entry) -> Option<participant::Entry<W>> {
-        Some(entry)
-    }
-
-    fn unfinished(&self) -> usize {
-        self.in_flight()
-    }
-}
-
 pub type Cell<M> = Stored<<M as Machine>::Cell, AdapterCell>;
 pub type Entry<W, M> = Stored<<M as Machine>::Entry, Stored<participant::Entry<W>, Receipt>>;
 
@@ -235,7 +140,7 @@ pub struct Host<W, M> {
     mail: VecDeque<Mail<W>>,
     /// The acknowledgements that we hold back until the resource has committed or aborted.
     delayed: BTreeMap<(Slot, TxId), Message<W>>,
-    congestion: Congestion<W>,
+    backlog: Backlog<W>,
     tick: Delay,
     is_draining: bool,
     /// The number in the last [`Notice::Unfinished`].
@@ -279,7 +184,7 @@ impl<W: Work, M: Main<W>> Host<W, M> {
             replicas: BTreeMap::new(),
             mail: VecDeque::new(),
             delayed: BTreeMap::new(),
-            congestion: Congestion::new(config),
+            backlog: Backlog::new(config),
             tick: config.resend_interval,
             is_draining: false,
             unfinished: None,
@@ -378,6 +283,31 @@ impl<W: Work, M: Main<W>> Host<W, M> {
         self.replicas = replicas;
     }
 
+    /// States that this coordinator has no network, so that a new store may number its transactions from 1.
+    pub fn set_standalone(&mut self) {
+        self.main.set_standalone();
+    }
+
+    /// The id of the coordinator's next transaction, unless the store has never had one.
+    pub(super) fn next_transaction(&self) -> Option<TxId> {
+        let number = self.main.as_coordinator()?.next_number();
+        (number > 1).then_some(TxId { coordinator: self.me, number })
+    }
+
+    /// Reports that the store is outdated. On Raft, a deposed leader also sees numbers beyond its own: those of
+    /// its successor. So the notice must wait for a record, which such a leader cannot commit.
+    fn notify_outdated(&self, tx: TxId, resource: NodeId, cx: &mut impl Context<Self>) {
+        self.persist_catalog(cx);
+        cx.notify(Notice::Outdated(tx, resource));
+    }
+
+    /// Whether the coordinator has yet to give out the id `tx`.
+    fn is_yet_to_begin(&self, tx: TxId) -> bool {
+        self.main
+            .as_coordinator()
+            .is_some_and(|it| tx.coordinator == self.me && tx.number >= it.next_number())
+    }
+
     pub const fn catalog(&self) -> &Catalog {
         &self.catalog
     }
@@ -429,6 +359,12 @@ impl<W: Work, M: Main<W>> Host<W, M> {
             }
             Request::Drain => self.is_draining = true,
             Request::Decline { tx, reason } => self.send_to_coordinator(Message::Declined { tx, reason }, cx),
+            // The scan has found this branch under our store's prefix. It is no orphan, and may have committed.
+            Request::Participant(slot, participant::Request::QueryOutcome { tx })
+                if self.is_yet_to_begin(tx) =>
+            {
+                self.notify_outdated(tx, slot.node(), cx);
+            }
             Request::Participant(slot, request) if slot != Slot::MAIN => {
                 self.step_local(slot, Input::Request(request), cx);
             }
@@ -462,11 +398,11 @@ impl<W: Work, M: Main<W>> Host<W, M> {
 
     /// Begins the waiting transactions that fit into their windows now, and refuses those that cannot wait.
     fn serve_queues(&mut self, cx: &mut impl Context<Self>) {
-        while let Some(request) = self.congestion.pop_admitted() {
+        while let Some(request) = self.backlog.pop_admitted(|node| self.main.has_room_at(node)) {
             self.request(Request::Coordinator(request), cx);
             self.deliver_mail(cx);
         }
-        while let Some(id) = self.congestion.pop_refused() {
+        while let Some(id) = self.backlog.pop_refused() {
             let reason = coordinator::Refusal::Full;
             cx.notify(Notice::Coordinator(coordinator::Notice::Refused { id, reason }));
         }
@@ -478,7 +414,7 @@ impl<W: Work, M: Main<W>> Host<W, M> {
 
     fn notify_unfinished(&mut self, cx: &mut impl Context<Self>) {
         let locals = self.locals.iter().filter(|(slot, _)| !self.main.has_written_off(slot.node()));
-        let at_main = self.main.unfinished().saturating_add(self.congestion.waiting());
+        let at_main = self.main.unfinished().saturating_add(self.backlog.len());
         let count = locals.map(|(_, local)| local.in_flight()).fold(at_main, usize::max);
         if self.unfinished.replace(count) != Some(count) {
             cx.notify(Notice::Unfinished(count));
@@ -503,8 +439,6 @@ impl<W: Work, M: Main<W>> Host<W, M> {
             cx.notify(Notice::LacksVote(tx, node));
         }
         let class = class_of::<W, M>(&input);
-        let is_resend = M::is_resend_timer(&input);
-        let congestion = &mut self.congestion;
         let replicas = &self.replicas;
         let mail = &mut self.mail;
         let emit = |effect: EffectOf<M>, cx: &mut C| match effect {
@@ -519,7 +453,6 @@ impl<W: Work, M: Main<W>> Host<W, M> {
             }
             Effect::Send { to, message, release } => match Slot::of(to) {
                 Some(slot) => mail.push_back(Mail::To(slot, message)),
-                None if !congestion.try_send(to, &message, is_resend) => {}
                 None => address(replicas, to, message, |to, message| {
                     cx.emit(Effect::Send { to, message, release });
                 }),
@@ -536,9 +469,6 @@ impl<W: Work, M: Main<W>> Host<W, M> {
         // Hide the message size limit from the machine, because work for a local resource is never sent. For
         // remote work, the driver has checked at startup that `max_work_bytes` fits in a message.
         self.main.step(input, &mut cx.with_encoding(|message| message).without_message_limit());
-        if is_resend {
-            self.congestion.end_resend_period();
-        }
     }
 
     /// Steps a local participant. If it is not running, because its resource is not configured or is written
@@ -617,19 +547,21 @@ impl<W: Work, M: Main<W>> Machine for Host<W, M> {
             }
             Input::Message { from, message } => {
                 let from = self.replicas.get(&from).copied().unwrap_or(from);
-                self.congestion.on_message(from, &message);
+                if self.main.as_coordinator().is_some_and(|it| it.is_outdated_by(from, message.tx())) {
+                    self.notify_outdated(message.tx(), from, cx);
+                }
                 self.note_shape(Slot::MAIN, &message, cx);
                 self.step_main(Input::Message { from, message }, cx);
             }
             Input::Timer(Timer::Main(timer)) => self.step_main(Input::Timer(timer), cx),
             Input::Timer(Timer::Local(slot, timer)) => self.step_local(slot, Input::Timer(timer), cx),
             Input::Request(Request::Coordinator(request)) => {
-                if let Some(admitted) = self.congestion.admit(request) {
+                if let Some(admitted) = self.backlog.admit(request, |node| self.main.has_room_at(node)) {
                     self.request(Request::Coordinator(admitted), cx);
                 }
             }
             Input::Request(request) => self.request(request, cx),
-            Input::Timer(Timer::Tick) => self.congestion.on_tick(),
+            Input::Timer(Timer::Tick) => self.backlog.on_tick(),
             Input::Loaded { .. } => {}
         }
         self.deliver_mail(cx);

@@ -17,15 +17,17 @@ use super::config::{Config, ConfigError, Member, Role};
 use super::message::Message;
 use crate::Payload;
 use crate::commit::Rejection;
+use crate::commit::congestion::Congestion;
 use crate::commit::coordinator::Cell;
 use crate::commit::ids::{Nodes, Outcome, TxId, Vote};
-use crate::durable::Identity;
+use crate::commit::series::Series;
 use crate::id::NodeId;
 #[cfg(feature = "check")]
 use crate::id::{Permutation, Permute};
-use crate::machine::{Context, Input, InputOf, Machine, Never};
+use crate::machine::{Capabilities, Context, Input, InputOf, Machine, Never};
 use crate::quorum::SlotSet;
 use crate::shared::Shared;
+use crate::versions::OTHER_STORES;
 
 pub use crate::commit::coordinator::Refusal;
 pub use api::{Notice, Request, Timer};
@@ -41,7 +43,8 @@ pub struct Leader<W> {
     config: Shared<Config>,
     /// Whether we have already emitted the record that stores this node's identity.
     identified: bool,
-    /// The next unused number. Transaction numbers and ballot rounds share this counter.
+    /// The next unused number. Transaction numbers and ballot rounds share this counter, and are each
+    /// derived from it and from `series`.
     next: u64,
     /// The highest number that we have reserved on disk. After a crash, `next` continues above it, so no
     /// number is used twice.
@@ -51,6 +54,12 @@ pub struct Leader<W> {
     /// The total size of all work in `transactions`, in bytes.
     bytes: usize,
     armed: Armed,
+    congestion: Congestion,
+    /// Unlike a coordinator of two-phase commit, we cannot keep the series in `reserved`, because another
+    /// leader's ballot can raise that counter.
+    series: Series,
+    /// Whether another node has refused this store since the last restart.
+    is_refused: bool,
 }
 
 /// A transaction that this leader still tracks, because it is undecided or acknowledgements are missing.
@@ -69,6 +78,9 @@ struct Transaction<W> {
     phase_timer_expired: bool,
     /// Whether [`Timer::Resend`] has fired since the phase began. If so, each further expiry retransmits.
     unanswered: bool,
+    /// The age of the prepares (see `congestion.rs`).
+    #[cfg_attr(feature = "serde", serde(default))]
+    age: u32,
 }
 
 /// One resource manager, and the state of its Paxos instance.
@@ -142,6 +154,9 @@ impl<W: Payload> Leader<W> {
             transactions: Vec::new(),
             bytes: 0,
             armed: Armed::default(),
+            congestion: Congestion::default(),
+            series: Series::default(),
+            is_refused: false,
         })
     }
 
@@ -162,7 +177,11 @@ impl<W: Payload> Leader<W> {
             Message::Acknowledge { heuristic_outcome, .. } => {
                 self.on_acknowledge(from, tx, heuristic_outcome, cx);
             }
-            Message::Inquire { managers, .. } => self.on_inquire(from, tx, &managers, cx),
+            Message::Inquire { managers, .. } => {
+                self.congestion.on_message(&managers);
+                self.on_inquire(from, tx, &managers, cx);
+            }
+            Message::OtherStore { .. } => self.on_other_store(from, tx, cx),
             Message::Prepare { .. }
             | Message::Vote { .. }
             | Message::Phase1a { .. }
@@ -182,7 +201,7 @@ impl<W: Payload> Leader<W> {
             return Err(Rejection::NotAMember);
         }
         self.config.check_tx_id(tx)?;
-        if tx.coordinator == self.me && tx.number >= self.next {
+        if self.is_yet_to_begin(tx) {
             return Err(Rejection::NeverBegun);
         }
         let role = self.config.role(from);
@@ -193,6 +212,7 @@ impl<W: Payload> Leader<W> {
             | Message::Finished { .. } => role == Role::Acceptor,
             Message::Decision { .. } => role == Role::Leader,
             Message::Acknowledge { .. } => role == Role::ResourceManager,
+            Message::OtherStore { .. } => role != Role::Leader,
             Message::Inquire { managers, .. } => {
                 self.config.check_managers(managers.iter().copied())?;
                 role == Role::Acceptor || managers.contains(&from)
@@ -206,6 +226,14 @@ impl<W: Payload> Leader<W> {
             Message::Preempted { promised, .. } if promised.round > MAX_ROUND => Err(Rejection::Malformed),
             _ => Ok(()),
         }
+    }
+
+    /// Whether `tx` is an id that we may still give out. We treat the ids of an earlier store with our node id
+    /// like those of any other leader.
+    fn is_yet_to_begin(&self, tx: TxId) -> bool {
+        tx.coordinator == self.me
+            && Series::of(tx.number) == self.series
+            && tx.number.saturating_sub(self.series.base()) >= self.next
     }
 
     fn position(&self, tx: TxId) -> Option<usize> {
@@ -248,6 +276,14 @@ impl<W> Transaction<W> {
     }
 }
 
+impl<W: Payload> Transaction<W> {
+    /// The size of the work in the prepares. It is 0 once ballot 0 is over.
+    fn work_bytes(&self) -> usize {
+        let works = self.branches.iter().filter_map(|branch| branch.work.as_ref());
+        works.map(W::size_bytes).fold(0, usize::saturating_add)
+    }
+}
+
 impl<W> Branch<W> {
     fn has_vote(&self, vote: Vote) -> bool {
         self.vote.is_some_and(|accepted| accepted.vote == vote)
@@ -263,16 +299,14 @@ impl<W: Payload> Machine for Leader<W> {
     type Entry = Never;
     type Notice = Notice;
 
+    const CAPABILITIES: Capabilities = OTHER_STORES;
+
     fn configured_node(member: &Self::Config) -> Option<NodeId> {
         Some(member.me)
     }
 
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
-        Identity { cluster: self.config.commit.cluster, node: self.me }.persist(
-            &mut self.identified,
-            Cell::Identity,
-            cx,
-        );
+        self.persist_identity(cx);
         match input {
             // A leader persists no transactions, so there is nothing to resume. Nodes that wait for one will
             // inquire, and we then take it over.
@@ -299,7 +333,7 @@ impl<W: Payload> Leader<W> {
         self.me
     }
 
-    /// The next number, for a transaction or a round.
+    /// The counter from which the next transaction number or round is derived. It begins at 1.
     #[must_use]
     pub const fn next_number(&self) -> u64 {
         self.next
@@ -351,6 +385,7 @@ impl<W: Permute> Permute for Leader<W> {
             *set = to;
         };
         self.me.permute(by);
+        self.congestion.permute(by);
         for transaction in &mut self.transactions {
             transaction.tx.permute(by);
             if let Phase::Promising { by, .. } | Phase::Proposing { by, .. } = &mut transaction.phase {

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::{Branch, Leader, Notice, Phase, Refusal, Timer, Transaction};
 use crate::Payload;
-use crate::commit::ids::TxId;
+use crate::commit::ids::{Nodes, TxId};
 use crate::commit::paxos::ballot::Votes;
 use crate::commit::paxos::message::Message;
 use crate::id::{NodeId, RequestId};
@@ -28,7 +28,7 @@ impl<W: Payload> Leader<W> {
             // A refusal only says that nothing changed, so it need not wait for an fsync.
             Err(reason) => return cx.notify_immediate(Notice::Refused { id, reason }),
         };
-        let tx = TxId { coordinator: self.me, number };
+        let tx = TxId { coordinator: self.me, number: self.series.base().saturating_add(number) };
         let branch = |(node, work)| Branch { node, work: Some(work), vote: None, by: SlotSet::EMPTY };
         let transaction = Transaction {
             tx,
@@ -37,7 +37,9 @@ impl<W: Payload> Leader<W> {
             branches: branches.into_iter().map(branch).collect(),
             phase_timer_expired: false,
             unanswered: false,
+            age: 0,
         };
+        self.congestion.on_begin(&transaction.managers(), bytes);
         cx.notify(Notice::Begun { id, tx });
         send_prepare(&transaction, cx);
         self.bytes = self.bytes.saturating_add(bytes);
@@ -48,6 +50,9 @@ impl<W: Payload> Leader<W> {
     /// Checks whether a new transaction with these branches may begin, and returns the total size of its
     /// work.
     fn validate_branches(&self, branches: &[(NodeId, W)], cx: &impl Context<Self>) -> Result<usize, Refusal> {
+        if self.is_refused {
+            return Err(Refusal::StoreReplaced);
+        }
         let is_manager = |node| self.config.is_manager(node);
         let tx = TxId { coordinator: self.me, number: 0 };
         let prepare = |work: &W| Message::Prepare { tx, managers: Default::default(), work: work.clone() };
@@ -55,7 +60,12 @@ impl<W: Payload> Leader<W> {
         if !branches.iter().all(|(_, work)| cx.can_encode(&|| prepare(work))) {
             return Err(Refusal::Unreadable);
         }
-        if self.has_room(true) { Ok(bytes) } else { Err(Refusal::Full) }
+        let managers: Nodes = branches.iter().map(|(node, _)| *node).collect();
+        if self.has_room(true) && self.congestion.has_room(&managers) {
+            Ok(bytes)
+        } else {
+            Err(Refusal::Full)
+        }
     }
 
     pub(super) fn cancel(&mut self, id: RequestId, tx: TxId, cx: &mut impl Context<Self>) {
@@ -67,12 +77,29 @@ impl<W: Payload> Leader<W> {
         self.begin_ballot(tx, cx);
     }
 
+    /// Handles another node's refusal of this store. We begin nothing new, but still take transactions over.
+    pub(super) fn on_other_store(&mut self, from: NodeId, tx: TxId, cx: &mut impl Context<Self>) {
+        if self.transaction_mut(tx).is_none_or(|it| !it.begun_here || matches!(it.phase, Phase::Decided(_))) {
+            return;
+        }
+        self.is_refused = true;
+        cx.notify(Notice::StoreReplaced { tx, participant: from });
+        if self.config.slot(from).is_some() {
+            // This acceptor takes part in no ballot, and the others probably have the same low watermark.
+            self.remove(tx);
+            cx.notify(Notice::OutcomeUnknown { tx });
+            cx.notify(Notice::Forgotten { tx });
+        } else if self.phase(tx) == Some(Phase::Voting) {
+            self.begin_ballot(tx, cx);
+        }
+    }
+
     /// Sets the timers that are needed and not yet set.
     pub(super) fn set_timers(&mut self, cx: &mut impl Context<Self>) {
         let any = |wanted: fn(&Phase) -> bool| self.transactions.iter().any(|it| wanted(&it.phase));
         let votes = any(|phase| *phase == Phase::Voting);
         let ballot = any(|phase| !matches!(phase, Phase::Voting | Phase::Decided(_)));
-        let resend = any(|phase| !matches!(phase, Phase::Preempted { .. }));
+        let resend = any(|phase| !matches!(phase, Phase::Preempted { .. })) || !self.congestion.is_idle();
         let common = &self.config.commit;
         if votes && !self.armed.votes {
             self.armed.votes = true;
@@ -91,7 +118,12 @@ impl<W: Payload> Leader<W> {
     /// Retransmits the messages that have been unanswered for at least a full timer period.
     pub(super) fn on_resend_timeout(&mut self, cx: &mut impl Context<Self>) {
         self.armed.resend = false;
+        let voting = self.transactions.iter().filter(|transaction| transaction.phase == Phase::Voting);
+        self.congestion
+            .end_period(voting.map(|it| (it.managers(), it.work_bytes(), it.age)), &self.config.commit);
         for transaction in &mut self.transactions {
+            let age = transaction.age;
+            transaction.age = if self.congestion.is_idle() { 0 } else { age.saturating_add(1) };
             if !core::mem::replace(&mut transaction.unanswered, true) {
                 continue;
             }
@@ -101,7 +133,11 @@ impl<W: Payload> Leader<W> {
                 acceptors.filter(move |(slot, _)| !by.contains(*slot)).map(|(_, node)| *node)
             };
             match transaction.phase {
-                Phase::Voting => send_prepare(transaction, cx),
+                Phase::Voting => {
+                    if self.congestion.may_resend(&transaction.managers(), transaction.work_bytes(), age) {
+                        send_prepare(transaction, cx);
+                    }
+                }
                 Phase::Promising { ballot, by } => {
                     let managers = transaction.managers();
                     for acceptor in silent(by) {
