@@ -1,12 +1,15 @@
 //! Runs scheduled jobs on a node.
 
 use core::time::Duration;
+use std::sync::Arc;
 
 use super::{KeyspaceCall, KeyspaceNode, LockGuard};
 use crate::coordination::LeaseTerms;
 use crate::coordination::jobs::{Job, JobError, Occurrence};
 use crate::coordination::keyspace::Get;
-use crate::driver::runtime::{Throttle, print_problem};
+use crate::driver::runtime::log::warn;
+use crate::driver::runtime::monitor::Monitor;
+use crate::driver::runtime::{Throttle, reached};
 use crate::internal::coordination::{ClaimedRun, JobAbsence, JobStep, key_of_job, pause_of_runner};
 
 /// A waiting runner prints a warning if its [clock lag](JobRunner::clock_lag) exceeds this.
@@ -121,10 +124,7 @@ impl JobRunner {
                     let lag = Job::clock_lag(found.entries.first(), node.wall_time());
                     if lag > HARMLESS_LAG && warnings.admits(()) {
                         let key = job.key();
-                        let problem =
-                            format!("{key} waits for a clock that is {lag:?} ahead: correct the clocks");
-                        event!(warn, "{problem}");
-                        print_problem(&problem);
+                        warn(&format!("{key} waits for a clock that is {lag:?} ahead: correct the clocks"));
                     }
                     // Wait until the job changes or the timeout passes. We can ignore the result, even an
                     // error, because we read the job again in any case.
@@ -138,7 +138,8 @@ impl JobRunner {
                     if let Some(guard) = guard.take()
                         && let Some(run) = claim.on_outcome(&outcome, guard.is_valid())
                     {
-                        return Ok(Some(JobRun { node: node.clone(), run, guard }));
+                        let alarm = OverrunAlarm::start(node, job, &run);
+                        return Ok(Some(JobRun { node: node.clone(), run, guard, alarm }));
                     }
                 }
             }
@@ -148,13 +149,15 @@ impl JobRunner {
 
 /// A claimed occurrence, with the job's lock. Dropping it counts as a failed attempt: the occurrence runs again.
 ///
-/// The node renews the lock until then. So a run that hangs stops its job at all runners: give the work a timeout.
+/// The node renews the lock until then. So a run that hangs stops its job at all runners. If it still holds the lock when the next
+/// occurrence falls due, the node warns once, on standard error and through `tracing`.
 #[derive(Debug)]
 #[must_use = "do the work, and then call `finish`"]
 pub struct JobRun {
     node: KeyspaceNode,
     run: ClaimedRun,
     guard: LockGuard,
+    alarm: OverrunAlarm,
 }
 
 impl JobRun {
@@ -172,7 +175,8 @@ impl JobRun {
     /// Records that the occurrence is done, and releases the lock. After an error it may run again.
     pub fn finish(self) -> KeyspaceCall<(), JobError> {
         KeyspaceCall::lazy(async move {
-            let Self { node, mut run, guard: _held_until_the_end } = self;
+            let Self { node, mut run, guard: _held_until_the_end, alarm } = self;
+            drop(alarm);
             loop {
                 let outcome = node.txn(run.finish()).await?;
                 match run.rescheduled(&outcome) {
@@ -181,5 +185,37 @@ impl JobRun {
                 }
             }
         })
+    }
+}
+
+/// Reports a run that outlasts the next occurrence of its job, unless it is dropped first. The flag says whether
+/// it has been dropped.
+#[derive(Debug)]
+struct OverrunAlarm(Arc<Monitor<bool>>);
+
+impl OverrunAlarm {
+    fn start(node: &KeyspaceNode, job: &Job, run: &ClaimedRun) -> Self {
+        let alarm = Self(Arc::default());
+        let Some(overruns_at) = run.overruns_at() else { return alarm };
+        let (is_dropped, key) = (Arc::clone(&alarm.0), job.key().to_owned());
+        let time_left = overruns_at.since(node.wall_time());
+        let watch = move |node: KeyspaceNode| async move {
+            let dropped = is_dropped.until(|is_dropped| is_dropped.then_some(()));
+            if node.timeout(time_left, dropped).await.is_none() && !node.is_stopped() {
+                reached("job: a run outlasts the next occurrence");
+                warn(&format!(
+                    "{key} still runs after {time_left:?}, and its next occurrence is due: no runner starts \
+                     that until this run is finished or dropped"
+                ));
+            }
+        };
+        node.spawn_with(watch, |_| {});
+        alarm
+    }
+}
+
+impl Drop for OverrunAlarm {
+    fn drop(&mut self) {
+        self.0.change(|is_dropped| *is_dropped = true);
     }
 }

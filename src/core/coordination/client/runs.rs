@@ -108,6 +108,13 @@ impl ClaimedRun {
         &self.claim.occurrence
     }
 
+    /// The time from which this run holds up an occurrence that was not yet due when it began. The runner
+    /// reports it then. `None` if the job has no further occurrence.
+    #[must_use]
+    pub fn overruns_at(&self) -> Option<UnixMillis> {
+        self.claim.occurrence.next_after_claim()
+    }
+
     /// The transaction to send after the work.
     #[must_use]
     pub fn finish(&self) -> Txn {

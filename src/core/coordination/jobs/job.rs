@@ -210,6 +210,13 @@ impl Occurrence {
         Some(Self { following, finished: encode(&record), ..self.clone() })
     }
 
+    /// The first occurrence that falls due after this attempt was claimed. Unlike `following`, it is in the
+    /// future even while the job catches up.
+    pub(crate) fn next_after_claim(&self) -> Option<UnixMillis> {
+        let claimed: Record = decode(&self.claimed)?;
+        claimed.rule.next(Some(self.due), claimed.changed).ok()?
+    }
+
     pub(crate) fn key(&self) -> &str {
         &self.key
     }

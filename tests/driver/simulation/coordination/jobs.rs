@@ -17,6 +17,7 @@ use super::fixture::{
 
 const INTERVAL: Duration = Duration::from_secs(2);
 const TTL: Duration = Duration::from_secs(1);
+const OVERRUN: &str = "job: a run outlasts the next occurrence";
 
 #[derive(Clone, Copy, Debug)]
 struct Attempt {
@@ -39,7 +40,7 @@ fn overdue() -> Job {
 #[test]
 #[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_of_jobs() {
-    Simulation::new(0..16).must_reach(["job: repeated", "job: superseded"]).run(async |sim| {
+    Simulation::new(0..16).must_reach(["job: repeated", "job: superseded", OVERRUN]).run(async |sim| {
         let nodes = cluster(sim).await;
         let attempts = RefCell::default();
         let client = async |at: usize| {
@@ -79,7 +80,7 @@ async fn run_job(
         let record = |is_finished| attempts.borrow_mut().insert(token, Attempt { is_finished, ..attempt });
         assert!(record(Some(false)).is_none(), "two runs have {token:?}");
         if sim.faults_continue() {
-            sim.sleep(TTL).await;
+            sim.sleep(if sim.one_in(10) { INTERVAL } else { TTL }).await;
             if sim.one_in(10) {
                 continue;
             }
@@ -230,4 +231,28 @@ fn a_hung_run_holds_its_job_until_it_is_dropped() {
         drop(hung);
         assert_eq!(next.await.unwrap().unwrap().occurrence().attempt, 2);
     });
+}
+
+/// The job first has to catch up, so the occurrence that follows each run is already due when it begins.
+#[test]
+fn only_a_run_that_outlasts_an_occurrence_is_reported() {
+    let reports = |work: Duration| {
+        let summary = crate::scenario(0..1).repeat_first(0).run(async move |sim| {
+            let script = async |node: &KeyspaceNode| {
+                let runner = node.job(periodic()).await.unwrap();
+                let first = runner.next_run().await.unwrap().unwrap();
+                first.finish().await.unwrap();
+                sim.sleep(3 * INTERVAL).await;
+                drop(runner.next_run().await.unwrap().unwrap());
+                let run = runner.next_run().await.unwrap().unwrap();
+                sim.sleep(work).await;
+                run.finish().await.unwrap();
+                sim.sleep(2 * INTERVAL).await;
+            };
+            sim.keyspace(1).any().call(script).await.unwrap();
+        });
+        summary.count(OVERRUN)
+    };
+    assert_eq!(reports(INTERVAL / 10), 0);
+    assert_eq!(reports(3 * INTERVAL), 1);
 }
