@@ -19,7 +19,8 @@
 //! - The queue is first in, first out as long as no request times out. For one timeout after that, requests
 //!   older than a fifth go last, because in strict order each would be sent just before its deadline.
 //!   Reordering any earlier would starve requests that can still finish in time, unless more are open than
-//!   one timeout can serve. The service reorders in that case too.
+//!   one timeout can serve. The service reorders in that case too, and the router of shards once a request
+//!   has spent half of its time.
 //!
 //! This module has only the arithmetic. Each protocol keeps its own queue, and counts what it has in flight.
 //! It also runs a periodic timer, and calls [`Window::end_interval`] at each expiry. All times are counted in
@@ -139,7 +140,12 @@ pub(crate) struct Timing {
 impl Timing {
     /// The rank in a queue that is reordered. Young requests have rank 0, and the oldest goes last.
     pub(crate) fn rank_by_age(self, age: u32) -> u32 {
-        age.saturating_sub(self.intervals(self.timeout / 5))
+        age.saturating_sub(self.intervals(self.young_for()))
+    }
+
+    /// For how long a request keeps rank 0 in a queue that is reordered.
+    pub(crate) fn young_for(self) -> Duration {
+        self.timeout / 5
     }
 
     /// The whole intervals in `time`.

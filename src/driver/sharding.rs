@@ -113,6 +113,7 @@ mod setup;
 mod shared;
 mod supervisor;
 mod survivors;
+mod windows;
 
 use core::fmt;
 use core::marker::PhantomData;
@@ -186,8 +187,8 @@ impl<S: Sharded> Node<S> {
     /// Applies a command exactly once, wherever its keys are. The node repeats it after lost messages, failovers and moves, until
     /// [`request_timeout`](Timing::request_timeout). Repeat it yourself only after an error other than [`Error::Unknown`].
     ///
-    /// Under overload, a write that could not finish in the remaining time fails earlier. The first write after a start needs the
-    /// map, for a session.
+    /// While a group is slow, further writes to it wait at this node. One that times out there fails as [`Error::NotApplied`].
+    /// The first write after a start needs the map, for a session.
     pub fn write(&self, command: S::Command) -> Reply<S::Response, Error> {
         route::anywhere(self.shared(), Write::<S>(command))
     }

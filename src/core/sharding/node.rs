@@ -18,6 +18,7 @@
 // | file | concern |
 // |---|---|
 // | `operation.rs`, `attempts.rs` | a client's request, its attempts, and its verdict |
+// | `windows.rs` | the limits on the requests to each group, and the detection of lost attempts |
 // | `contacts.rs`, `map_attempts.rs` | which node to ask; the attempts of a call to the map |
 // | `follower.rs` | registration, heartbeats, and the refusal of a node that does not fit |
 // | `keeper.rs`, `saved.rs` | the groups, peers and saved layout of the node |
@@ -58,6 +59,7 @@ mod steward;
 mod tests;
 mod timing;
 mod voters;
+mod windows;
 
 pub use attempts::{PAUSE_MAX, Reach, RouteAttempts, RouteStep, Setback};
 pub use backup::{BackupCall, Captures, Cut, Spool};
@@ -84,3 +86,4 @@ pub use salvage::{Claims, Remedy, SILENT_MEMBER, members_left};
 pub use saved::Saved;
 pub use steward::{Agenda, PlanBasis, Steward};
 pub use timing::{Timing, validate_timing};
+pub use windows::{AttemptKey, RouteWindows};

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::replica::{Replica, typed};
 use super::shared::{STOPPED, Shared};
+use super::windows::WindowSlot;
 use super::{Error, Sharded};
 use crate::driver::adapter::reply::{Promise, Reply};
 use crate::driver::runtime::{Boxed, either, lock, reached};
@@ -14,7 +15,7 @@ use crate::driver::service::{self, Condition};
 use crate::id::{GroupId, NodeId};
 use crate::internal::sharding::{
     Answer, Call, Failure, MapCall, Operation, Outcome, PAUSE_MAX, Reach, Read, RouteAttempts, RouteStep,
-    Setback, Write,
+    RouteWindows, Setback, Write,
 };
 use crate::replicated::{Cause, CommandNumber};
 use crate::sharding::{Key, MapCommand, MapResponse, Refusal};
@@ -44,17 +45,20 @@ impl<S: Sharded, const IS_LOCAL: bool> Submit for Read<S, IS_LOCAL> {
 /// Spawns a task that routes the request to the group which owns its keys, and retries until it has a final
 /// result.
 pub(super) fn anywhere<O: Submit>(shared: &Arc<Shared>, operation: O) -> Reply<O::Output, Error> {
+    let keys = operation.keys();
+    let group = lock(&shared.router).route(&keys).ok().map(|route| route.group);
+    if !lock(&shared.windows).core.open_request(group) {
+        return Reply::failed(Error::NotApplied(Cause::Full));
+    }
     let (promise, reply) = Reply::new();
     let mut answer = Answerer {
         promise: Some(promise),
         shared: Arc::clone(shared),
+        group,
         is_write: O::IS_WRITE,
         on_stop: STOPPED,
     };
-    if shared.routed.fetch_add(1, Relaxed) >= shared.host.config().max_pending_requests {
-        return Reply::failed(Error::NotApplied(Cause::Full));
-    }
-    let routed = Routed::new(shared, &operation.keys(), O::IS_WRITE, Reach::Anywhere);
+    let routed = Routed::new(shared, &keys, O::IS_WRITE, Reach::Anywhere);
     if !shared.view.read(|view| view.is_stopping) {
         shared.executor.spawn(async move {
             if O::IS_WRITE {
@@ -141,6 +145,8 @@ impl<O: Submit> Drop for Submitted<O> {
 struct Answerer<T> {
     promise: Option<Promise<T, Error>>,
     shared: Arc<Shared>,
+    /// The group against which the request's slot counts.
+    group: Option<GroupId>,
     is_write: bool,
     /// The error to return if the task is dropped. For a write whose task has started, it is `Unknown`,
     /// because an attempt may be in flight.
@@ -154,7 +160,7 @@ impl<T> Answerer<T> {
             if has_failed && promise.is_abandoned() && self.shared.view.read(|view| view.is_draining) {
                 self.shared.unfinished.fetch_add(1, Relaxed);
             }
-            self.shared.routed.fetch_sub(1, Relaxed);
+            lock(&self.shared.windows).core.close_request(self.group);
             promise.complete(result);
         }
     }
@@ -180,16 +186,14 @@ impl Routed {
     }
 
     async fn run_anywhere<O: Submit>(mut self, operation: O) -> Result<O::Output, Error> {
+        let write_bytes = operation.write_bytes();
         let mut overdue = None;
         loop {
             let (group, number) = self.next().await?;
-            let setback = match self.send::<O>(group, operation.request(number), &mut overdue).await {
+            match self.send::<O>(group, operation.request(number), write_bytes, &mut overdue).await {
                 Ok(output) => return Ok(output),
-                Err(setback) => setback,
-            };
-            let now = self.shared.executor.now();
-            self.attempts.check_backlog(&setback, &lock(&self.shared.contacts), &self.shared.timing, now);
-            self.on_setback(setback)?;
+                Err(setback) => self.on_setback(setback)?,
+            }
         }
     }
 
@@ -242,37 +246,51 @@ impl Routed {
         Ok(replica)
     }
 
-    /// Makes one attempt. `overdue` keeps the first attempt that has timed out, because its result may still
-    /// arrive before that of a later one. Without it, we could never learn the latency of a member that takes
-    /// longer than the timeout for every request.
+    /// Makes one attempt, once the window of `group` admits it. `overdue` keeps the first attempt that has
+    /// counted as lost. It may only have been slow, and then its result arrives before that of a later one.
     async fn send<O: Submit>(
         &mut self,
         group: GroupId,
         request: O::Request,
+        write_bytes: Option<usize>,
         overdue: &mut Option<Attempt<O::Output>>,
     ) -> Result<O::Output, Setback> {
         let shared = &self.shared;
+        let deadline = self.attempts.deadline(shared.executor.now());
+        let time_left = || deadline.since(shared.executor.now());
+        let mut slot = WindowSlot::new(shared, group, write_bytes, overdue.is_some(), deadline);
+        let admitted = async {
+            slot.until(|windows, key| !windows.is_queued(key)).await;
+            None
+        };
+        let waited = either(admitted, async { Some(late_output(overdue).await) });
+        match shared.executor.timeout(time_left(), waited).await {
+            Some(Some(output)) => return Ok(output),
+            Some(None) if !time_left().is_zero() => {}
+            _ => return Err(Failure::not_applied(Cause::TimedOut).into()),
+        }
+
         let layout = shared.layout();
         let lags = shared.lags(group);
-        let sent = shared.executor.now();
-        let (node, mut timeout) = self.attempts.member(
+        let node = self.attempts.member(
             &shared.contacts_of(&layout, group),
             &layout,
             group,
             lags,
             &shared.timing,
-            sent,
+            shared.executor.now(),
         )?;
         let mut attempt: Attempt<O::Output> = Box::pin(ask::<O>(Arc::clone(shared), node, group, request));
-        while !shared.executor.is_closed() {
-            let answer = either(&mut attempt, late_output(overdue));
-            if let Some(result) = shared.executor.timeout(timeout, answer).await {
-                return result;
-            }
-            let now = shared.executor.now();
-            let extension = self.attempts.extension(&mut lock(&shared.contacts), sent, &shared.timing, now);
-            let Some(extension) = extension else { break };
-            timeout = extension;
+        let mut has_succeeded = false;
+        let own_result = async { (&mut attempt).await.inspect(|_| has_succeeded = true) };
+        let answered = async { Some(either(own_result, async { Ok(late_output(overdue).await) }).await) };
+        let lost = async {
+            slot.until(RouteWindows::is_lost).await;
+            None
+        };
+        if let Some(result) = shared.executor.timeout(time_left(), either(answered, lost)).await.flatten() {
+            slot.has_succeeded = has_succeeded;
+            return result;
         }
         if node != shared.profile.id {
             let has_answered = false;
@@ -293,41 +311,37 @@ impl Routed {
 impl Drop for Routed {
     fn drop(&mut self) {
         self.attempts.finish(&mut lock(&self.shared.router));
-        self.attempts.stop_scouting(&mut lock(&self.shared.contacts));
     }
 }
 
 /// An attempt in flight.
 type Attempt<T> = Boxed<Result<T, Setback>>;
 
-/// Sends `request` to the replica of `group` at `node`, and records how long a result has taken.
+/// Sends `request` to the replica of `group` at `node`.
 async fn ask<O: Submit>(
     shared: Arc<Shared>,
     node: NodeId,
     group: GroupId,
     request: O::Request,
 ) -> Result<O::Output, Setback> {
-    let sent = shared.executor.now();
-    let output = if node == shared.profile.id {
+    if node == shared.profile.id {
         let reply = shared.replica(group).and_then(|replica| O::submit(&*replica, request));
-        O::output(reply.ok_or(Failure::ABSENT)?.await?)?
+        O::output(reply.ok_or(Failure::ABSENT)?.await?)
     } else {
         let call = Call::Group(group, O::call(request)?);
         let outcome = shared.call(node, call, shared.timing.request_timeout);
-        O::output_of_call(either(outcome, link_closed(&shared, node)).await)?
-    };
-    lock(&shared.contacts).on_served(group, node, sent, shared.executor.now());
-    Ok(output)
+        O::output_of_call(either(outcome, link_closed(&shared, node)).await)
+    }
 }
 
 /// Returns the result of the `overdue` attempt, if it ever succeeds. We ignore its failure, because
 /// `RouteAttempts` has already counted it as timed out.
-async fn late_output<T>(overdue: &mut Option<Attempt<T>>) -> Result<T, Setback> {
+async fn late_output<T>(overdue: &mut Option<Attempt<T>>) -> T {
     let Some(attempt) = overdue.as_mut() else { return pending().await };
     let output = attempt.await.ok();
     *overdue = None;
     match output {
-        Some(output) => Ok(output),
+        Some(output) => output,
         None => pending().await,
     }
 }

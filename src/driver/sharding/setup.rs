@@ -13,6 +13,7 @@ use super::link::Link;
 use super::replica::Typed;
 use super::saved::LayoutFile;
 use super::shared::{Shared, View};
+use super::windows::WatchedWindows;
 use super::{Node, Running, Sharded, Timing, follow};
 use crate::config::ConfigError;
 use crate::driver::adapter::own_address::network_methods;
@@ -25,7 +26,9 @@ use crate::driver::store::StoreError;
 use crate::driver::store::wal_store::GroupStore;
 use crate::id::{ClusterId, NodeId};
 use crate::internal::require;
-use crate::internal::sharding::{BriefingCopy, Checkup, Contacts, Keeper, Profile, Saved, validate_timing};
+use crate::internal::sharding::{
+    BriefingCopy, Checkup, Contacts, Keeper, Profile, RouteWindows, Saved, validate_timing,
+};
 use crate::sharding::{Goals, Group, Layout, MAP, NodeInfo, Partitioning};
 
 /// On tokio, how long a failed start waits for the host's tasks to exit.
@@ -220,8 +223,8 @@ impl Setup {
         let info = NodeInfo::new(address).domain(domain).label(label);
         let gate = Arc::new(SharedGate::new(saved.gate(me), on_link_error));
         let executor = Executor::new(&runtime);
-        let contacts =
-            Contacts::new(me, nodes.keys().copied()).with_replica_timeout(host.config().request_timeout);
+        let contacts = Contacts::new(me, nodes.keys().copied());
+        let core = RouteWindows::new(&timing, host.config());
         let shared = Arc::new(Shared {
             profile: Profile::new(me, info, partitioning, seeds, &saved),
             goals,
@@ -240,7 +243,7 @@ impl Setup {
             replicas: Mutex::default(),
             map: Mutex::default(),
             office: Mutex::default(),
-            routed: 0.into(),
+            windows: Mutex::new(WatchedWindows { core, wakers: [].into() }),
             unfinished: 0.into(),
             stop_timeout,
             copied_bytes: 0.into(),

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::link::Link;
 use super::replica::Replica;
+use super::windows::WatchedWindows;
 use super::{Error, Objection, Timing, backup, supervisor, survivors};
 use crate::driver::event_loop::error::NodeError;
 use crate::driver::runtime::monitor::Monitor;
@@ -41,8 +42,8 @@ pub(super) struct Shared {
     pub(super) map: Mutex<Option<Service<ShardMap>>>,
     /// The current leadership and its steward. `Some` only while this node leads the map.
     pub(super) office: Mutex<Option<(Leadership, Steward)>>,
-    /// The number of `write` and `read` requests in progress.
-    pub(super) routed: AtomicUsize,
+    /// The `write` and `read` requests in progress.
+    pub(super) windows: Mutex<WatchedWindows>,
     /// The number of writes that have failed during a clean or graceful stop after their caller dropped the
     /// reply. `join` reports them, because nobody else would notice.
     pub(super) unfinished: AtomicUsize,
@@ -200,7 +201,7 @@ impl Shared {
     }
 
     async fn await_routed(&self) {
-        while self.routed.load(Relaxed) > 0 && !self.executor.is_closed() {
+        while lock(&self.windows).core.has_requests() && !self.executor.is_closed() {
             self.executor.sleep(self.timing.heartbeat_interval / 25).await;
         }
     }

@@ -126,7 +126,7 @@ fn route_until_refused(mut failure_of: impl FnMut(NodeId) -> Failure) -> (Vec<u6
     for second in 0..20 {
         let now = Time::ZERO.after(Duration::from_secs(second));
         let failure = match attempts.member(&contacts, shards.layout(), group, lags, &timing, now) {
-            Ok((node, _)) => {
+            Ok(node) => {
                 asked.push(node.0);
                 failure_of(node)
             }

@@ -4,6 +4,8 @@
 
 #[cfg(all(feature = "resilience", feature = "tokio"))]
 mod admission;
+#[cfg(any(feature = "sharding", all(feature = "histories", feature = "raft")))]
+mod arrivals;
 #[cfg(any(
     feature = "coordination",
     feature = "sharding",

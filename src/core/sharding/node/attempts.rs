@@ -1,18 +1,5 @@
 //! Retries a client's request across failovers and moves, and decides which error its caller finally gets.
-//!
-//! An attempt without an answer may be lost, or its member may be broken, and then another member should get
-//! the request soon. But the attempt may also be waiting in a backlog, and then each copy lengthens that
-//! backlog until no attempt finishes in time. We tell the cases apart by our other requests:
-//!
-//! - A member is *backlogged* if it serves requests, but some have recently taken longer than
-//!   `Timing::attempt_timeout`, or than half of the replica's own timeout (see `Contacts::backlog`). An
-//!   attempt there times out only once it has taken twice as long as the slowest of them. Shorter delays do
-//!   not count, because a single lost message causes those too.
-//! - All members share one log, so we do not move a request away from a backlogged member. The congestion
-//!   window of its replica decides which writes are shed.
-//! - If the group has served none of our requests since an attempt was sent, we have no latency to go by: a
-//!   long backlog looks like a broken member. So only one request, the group's *scout*, tries other members.
-//!   The attempts of the other requests do not time out until the group serves a request again.
+//! `windows.rs` decides when an attempt is sent, and when it counts as lost.
 
 use alloc::collections::BTreeSet;
 use core::time::Duration;
@@ -46,10 +33,6 @@ pub struct RouteAttempts {
     reach: Reach,
     /// Whether an attempt has failed at a node.
     has_failed: bool,
-    /// Whether we have given up before the deadline, because a retry would only add to an overload.
-    is_shed: bool,
-    /// The group whose scout this request is.
-    scouted: Option<GroupId>,
     /// The cause to report if the deadline passes.
     cause: Cause,
     /// The nodes that have rejected an attempt because their disk is full, and the time of the first retry
@@ -113,8 +96,6 @@ impl RouteAttempts {
             is_write,
             reach,
             has_failed: false,
-            is_shed: false,
-            scouted: None,
             cause: Cause::TimedOut,
             full: BTreeSet::new(),
             full_since: None,
@@ -124,7 +105,7 @@ impl RouteAttempts {
     /// Returns the next step of the request. An error is final, and goes to the client.
     pub fn next(&mut self, router: &mut Router, now: Time) -> Result<RouteStep, Error> {
         let left = self.schedule.time_left(now);
-        if left.is_zero() || self.is_shed {
+        if left.is_zero() {
             return Err(self.give_up(self.cause));
         }
         match router.next(&mut self.ticket) {
@@ -147,8 +128,12 @@ impl RouteAttempts {
         }
     }
 
-    /// For [`Reach::Anywhere`]: chooses the member of `group` for the next attempt, and the attempt's
-    /// timeout. See [`Turns::next`].
+    /// The time at which the request fails, unless it has a result by then.
+    pub fn deadline(&self, now: Time) -> Time {
+        now.after(self.schedule.time_left(now))
+    }
+
+    /// For [`Reach::Anywhere`]: chooses the member of `group` for the next attempt. See [`Turns::next`].
     pub fn member(
         &mut self,
         contacts: &Contacts,
@@ -157,7 +142,7 @@ impl RouteAttempts {
         lags: bool,
         timing: &Timing,
         now: Time,
-    ) -> Result<(NodeId, Duration), Failure> {
+    ) -> Result<NodeId, Failure> {
         if matches!(self.cause, Cause::DiskFull(_)) {
             // While the leader's disk is full, the write is rejected whichever member we ask. If a majority
             // has space, the leader hands over within a few seconds, so keep trying for that long.
@@ -166,65 +151,8 @@ impl RouteAttempts {
                 return Err(Failure::not_applied(self.cause));
             }
         }
-        // Under overload all replicas lag. If ours is still serving requests, keep using it: its congestion
-        // window has adapted to the load, whereas that of another member would first admit a burst.
-        let lags = lags && contacts.backlog(contacts.me(), timing, now).is_none();
-        let (node, timeout) =
-            self.turns.next(contacts, layout, group, lags, timing).ok_or(Failure::ABSENT)?;
-        Ok((node, timeout.min(self.schedule.time_left(now))))
-    }
-
-    /// Call this when the timeout of the attempt that was `sent` expires. Returns how much longer to wait
-    /// before asking again, or `None` if the attempt has timed out.
-    pub fn extension(
-        &mut self,
-        contacts: &mut Contacts,
-        sent: Time,
-        timing: &Timing,
-        now: Time,
-    ) -> Option<Duration> {
-        let (group, member) = self.turns.chosen()?;
-        let latency = contacts.backlog(member, timing, now).unwrap_or_default();
-        let left = latency.saturating_mul(2).saturating_sub(now.since(sent));
-        let step = if !left.is_zero() {
-            // Extend in short steps, so that we notice if the member stops serving requests in the meantime.
-            left.min(timing.attempt_timeout(0))
-        } else if contacts.has_served_since(group, sent) || self.try_to_scout(contacts, group) {
-            return None;
-        } else {
-            // If the scout finds a working member, this request should follow soon.
-            timing.heartbeat_interval / 2
-        };
-        Some(step.min(self.schedule.time_left(now))).filter(|step| !step.is_zero())
-    }
-
-    /// Makes this request the scout of `group`, unless another request is. Returns whether it is the scout.
-    fn try_to_scout(&mut self, contacts: &mut Contacts, group: GroupId) -> bool {
-        self.stop_scouting(contacts);
-        self.scouted = contacts.claim_scout(group).then_some(group);
-        self.scouted.is_some()
-    }
-
-    /// Lets another request become the scout, if this one is. Call this when the request ends, whatever the
-    /// outcome.
-    pub fn stop_scouting(&mut self, contacts: &mut Contacts) {
-        if let Some(group) = self.scouted.take() {
-            contacts.release_scout(group);
-        }
-    }
-
-    /// For [`Reach::Anywhere`]: call this before [`on_setback`](Self::on_setback). If the attempt has timed
-    /// out at a backlogged member, the request stays with that member or is shed.
-    pub fn check_backlog(&mut self, setback: &Setback, contacts: &Contacts, timing: &Timing, now: Time) {
-        let Setback::Failed(Failure::Replica(error)) = setback else { return };
-        let (replicated::Error::NotApplied(cause) | replicated::Error::Unknown(cause)) = *error;
-        let Some((_, member)) = self.turns.chosen().filter(|_| cause == Cause::TimedOut) else { return };
-        let Some(latency) = contacts.backlog(member, timing, now) else { return };
-        self.turns.excuse();
-        // The member has shed this request. A retry costs nothing while it waits in our own replica's queue,
-        // but to reach another node's queue it would have to cross the network again.
-        let is_shed_remotely = *error == replicated::Error::NotApplied(cause) && member != contacts.me();
-        self.is_shed = is_shed_remotely || latency > self.schedule.time_left(now);
+        let (node, _) = self.turns.next(contacts, layout, group, lags, timing).ok_or(Failure::ABSENT)?;
+        Ok(node)
     }
 
     /// For [`Reach::Here`]: returns a redirect if this node has no replica of `group`. It also redirects if

@@ -10,7 +10,6 @@ use super::rescue::{PLACEHOLDER, awaits_restore};
 use super::{Moved, Timing};
 use crate::id::{GroupId, NodeId};
 use crate::sharding::Layout;
-use crate::time::Time;
 
 /// What this node knows about the health of the other nodes. All requests on this node share one instance.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -28,14 +27,6 @@ pub struct Contacts {
     unreachable: BTreeSet<NodeId>,
     /// The silent node that we last asked for the map, so that silent nodes are tried in rotation.
     last_silent: Option<NodeId>,
-    /// For each node, the slowest attempt that it has recently served: how long it took, and when it ended.
-    slowest: BTreeMap<NodeId, (Duration, Time)>,
-    /// When each group last served a request of this node.
-    served: BTreeMap<GroupId, Time>,
-    /// The groups that have a scout (see `attempts.rs`).
-    scouted: BTreeSet<GroupId>,
-    /// How long a replica works on an attempt before it gives up.
-    replica_timeout: Duration,
 }
 
 impl Contacts {
@@ -49,23 +40,7 @@ impl Contacts {
             silent: BTreeSet::new(),
             unreachable: BTreeSet::new(),
             last_silent: None,
-            slowest: BTreeMap::new(),
-            served: BTreeMap::new(),
-            scouted: BTreeSet::new(),
-            replica_timeout: Duration::MAX,
         }
-    }
-
-    /// Sets the [`request_timeout`](crate::replicated::Config::request_timeout) of the replicas. We assume
-    /// that the other nodes have the same one as we do.
-    #[must_use]
-    pub const fn with_replica_timeout(mut self, timeout: Duration) -> Self {
-        self.replica_timeout = timeout;
-        self
-    }
-
-    pub(super) const fn me(&self) -> NodeId {
-        self.me
     }
 
     /// The last known leader of the map.
@@ -85,45 +60,6 @@ impl Contacts {
         } else {
             self.silent.insert(node);
         }
-    }
-
-    /// Records that the replica of `group` at `node` has returned the result of a client's request, for an
-    /// attempt that was sent at `sent`.
-    pub fn on_served(&mut self, group: GroupId, node: NodeId, sent: Time, now: Time) {
-        self.served.insert(group, now);
-        let latency = now.since(sent);
-        let (slowest, at) = self.slowest.entry(node).or_insert((latency, now));
-        if latency >= *slowest || now.since(*at) >= *slowest {
-            *slowest = latency;
-            *at = now;
-        }
-    }
-
-    /// How long `node` currently takes to serve a request, if it is backlogged (see `attempts.rs`). A
-    /// measurement is valid for twice its own length, because a slow disk answers in batches that are about
-    /// that far apart. `on_served` replaces it after half of that time, so a busy node always has one.
-    pub(super) fn backlog(&self, node: NodeId, timing: &Timing, now: Time) -> Option<Duration> {
-        let (latency, at) = *self.slowest.get(&node)?;
-        let is_valid = now.since(at) < latency.saturating_mul(2);
-        // A replica serves no attempt after its own timeout. If that is short, even the longest backlog never
-        // shows a latency of `attempt_timeout`, and we would copy each write that the replica sheds to another
-        // member. So we also count a latency that comes close to the replica's timeout.
-        let slow = timing.attempt_timeout(0).min(self.replica_timeout / 2);
-        (is_valid && latency >= slow).then_some(latency)
-    }
-
-    /// Whether any member of `group` has served a request of this node after `time`.
-    pub(super) fn has_served_since(&self, group: GroupId, time: Time) -> bool {
-        self.served.get(&group).is_some_and(|served| *served > time)
-    }
-
-    /// Records that `group` has a scout. Returns false if it already had one.
-    pub(super) fn claim_scout(&mut self, group: GroupId) -> bool {
-        self.scouted.insert(group)
-    }
-
-    pub(super) fn release_scout(&mut self, group: GroupId) {
-        self.scouted.remove(&group);
     }
 
     /// Records which members of `group` this node currently `reaches`. A closed connection reveals a stopped
@@ -241,16 +177,6 @@ impl Turns {
     /// Whether `next` has chosen a member and `end` has not been called since.
     pub(super) const fn is_open(&self) -> bool {
         self.last.is_some()
-    }
-
-    /// The member that `next` has chosen, and its group, until the attempt ends.
-    pub(super) const fn chosen(&self) -> Option<(GroupId, NodeId)> {
-        self.last
-    }
-
-    /// Ends the attempt without counting a failure, so that the member keeps its rank.
-    pub(super) const fn excuse(&mut self) {
-        self.last = None;
     }
 
     /// Records whether the chosen member has answered. If it has, we reset its failures to 0 and the counts

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use super::{Answer, Failure, GroupCall, Outcome, Setback};
 use crate::replicated::{Cause, CommandNumber, Data, Encoded, StateMachine};
 use crate::sharding::{GroupAnswer, GroupCommand, GroupQuery, GroupResponse, Key, Keyed, Step};
-use crate::wire::Encoding;
+use crate::wire::{self, Encoding};
 
 /// Abstracts over writes and reads, so that one routing loop serves both.
 pub trait Operation {
@@ -20,6 +20,8 @@ pub trait Operation {
     type Output;
 
     fn keys(&self) -> Vec<Key>;
+    /// The approximate size of a write, for the congestion window of its group. `None` for a read.
+    fn write_bytes(&self) -> Option<usize>;
     /// Builds the request for one attempt.
     fn request(&self, number: Option<CommandNumber>) -> Self::Request;
     /// Extracts the application's result from the group's response, or returns why there is none.
@@ -56,6 +58,11 @@ impl<S: Keyed<Command: Clone>> Operation for Write<S> {
         S::command_keys(&self.0)
     }
 
+    fn write_bytes(&self) -> Option<usize> {
+        // Some commands have only a self-describing encoding. The window then limits just their number.
+        Some(Some(wire::encoded_bytes(&self.0)).filter(|bytes| *bytes < usize::MAX).unwrap_or(0))
+    }
+
     fn request(&self, number: Option<CommandNumber>) -> Self::Request {
         GroupCommand::Write { command: self.0.clone(), number }
     }
@@ -78,6 +85,10 @@ impl<S: Keyed<Query: Data + Clone, Answer: Data>, const IS_LOCAL: bool> Operatio
 
     fn keys(&self) -> Vec<Key> {
         S::query_keys(&self.0)
+    }
+
+    fn write_bytes(&self) -> Option<usize> {
+        None
     }
 
     fn request(&self, _: Option<CommandNumber>) -> Self::Request {

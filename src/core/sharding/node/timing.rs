@@ -14,8 +14,7 @@ pub struct Timing {
     /// The pause between two attempts doubles from 2 ms to 200 ms, and a new layout ends it early.
     pub request_timeout: Duration,
     /// The longest time between two heartbeats to the map; 250 ms by default. A call to a node is repeated after four intervals.
-    /// A client's request waits longer at a node that takes more than that for other requests: twice as long as those take.
-    /// While a group serves none of a node's requests, the node repeats only one of them in this way.
+    /// A client's request is repeated only if a later one has overtaken it, or if it is the oldest to a group that answers none.
     pub heartbeat_interval: Duration,
     /// For how long a node may fail before its replicas are replaced; 5 minutes by default, so that a reboot moves no data. The
     /// [delay in the layout](crate::sharding::Layout::repair_delay) takes precedence.

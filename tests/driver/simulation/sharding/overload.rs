@@ -5,12 +5,15 @@ use std::time::Duration;
 
 use quorate::driver::Limits;
 use quorate::driver::sharding::{Node, Setup};
-use quorate::testing::simulation::{Fault, Sim, Simulation};
+use quorate::sharding::Keyed;
+use quorate::testing::simulation::{Fault, Sim, SimNode, Simulation};
 
 use super::fixture::{Fixture, Member, launch, long_scenario, scenario, sleep};
 use super::journals::{Name, append_slowly};
 use super::sink::Sink;
+use crate::arrivals::{assert_latency_limits_no_burst, evenly, goodput, offer};
 use crate::bursts::{COMMAND_BYTES, Excess, OVERLOADED, assert_recovery};
+use crate::sites::SLOWEST;
 
 const SECOND: Duration = Duration::from_secs(1);
 const NAME: Name = 0;
@@ -30,6 +33,60 @@ fn workload_with_a_burst() {
         });
         let write = |node: &Node<Sink>| node.write("x".repeat(COMMAND_BYTES));
         assert_recovery(sim, &nodes, Excess::Repeated, write).await;
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
+fn workload_with_a_lasting_overload() {
+    const CAPACITY: u32 = 20;
+    Simulation::new(0..2).default_limits().repeat_first(0).run(async |sim| {
+        let (mut nodes, outsider) = members_and_outsider(sim).await;
+        let mut load = 10;
+        if sim.seed() % 2 == 1 {
+            nodes = vec![outsider];
+            load = 2;
+        }
+        sim.set_links(Duration::from_millis(20), Some(SLOWEST));
+        let write = |node: &Node<Sink>| node.write("x".repeat(COMMAND_BYTES));
+        let arrivals = offer(sim, &nodes, &evenly(load * CAPACITY, 0..54), write).await;
+        let share = goodput(&arrivals, 36..54) / f64::from(CAPACITY);
+        assert!(share >= 0.75, "{share} of the capacity succeeds at a load of {load}");
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
+fn workload_with_high_latency() {
+    Simulation::new(0..2).default_limits().repeat_first(0).run(async |sim| {
+        let (mut nodes, outsider) = members_and_outsider(sim).await;
+        nodes.insert(sim.pick(&[0, 3]), outsider);
+        assert_latency_limits_no_burst(sim, &nodes, |node| node.write(String::new())).await;
+    });
+}
+
+/// Four nodes with default settings: the three that have a replica of the key of `Sink`, and the other one.
+async fn members_and_outsider(sim: Sim) -> (Vec<SimNode<Node<Sink>>>, SimNode<Node<Sink>>) {
+    let cluster = sim.nodes(4, |boot| launch::<Sink>(boot, Setup::from(boot.service_setup())));
+    cluster.retry(async |node| node.write(String::new()).await).await;
+    sim.sleep(5 * SECOND).await;
+    let layout = cluster.any().call(async |node| node.layout()).await.unwrap();
+    let shard = layout.shard(&Sink::command_keys(&String::new())[0]).unwrap();
+    let members = &layout.group(shard.group).unwrap().members;
+    let (members, mut others): (Vec<_>, Vec<_>) =
+        cluster.all().into_iter().partition(|node| members.contains(&node.id()));
+    (members, others.pop().unwrap())
+}
+
+/// The write occupies the link for longer than an attempt timeout, so its first attempt counts as lost.
+#[test]
+fn a_large_write_succeeds_with_its_first_attempt() {
+    Simulation::new(0..1).default_limits().repeat_first(0).run(async |sim| {
+        let (_, outsider) = members_and_outsider(sim).await;
+        sim.set_links(Duration::from_millis(20), Some(SLOWEST));
+        let write = |node: &Node<Sink>| node.write("x".repeat(30 * COMMAND_BYTES));
+        let arrivals = offer(sim, &[outsider], &[Duration::ZERO], write).await;
+        assert!(arrivals[0].is_ok && arrivals[0].ended < SECOND * 7 / 2, "{arrivals:?}");
     });
 }
 
@@ -126,7 +183,7 @@ fn one_slow_write_does_not_delay_a_failover() {
     });
 }
 
-/// The first of these writes to time out is the scout, and the others wait for its result.
+/// Only the oldest of these writes is retried at first. Its success shows that the others are lost.
 #[test]
 fn concurrent_writes_all_leave_a_broken_member() {
     scenario(|sim| {
@@ -149,8 +206,8 @@ fn concurrent_writes_all_leave_a_broken_member() {
     });
 }
 
-/// While the group applies one slow write, it answers nothing, so each member looks broken. Only the scout
-/// may try other members, because each copy of a write is one more entry in the log.
+/// While the group applies one slow write, it answers nothing, so each member looks broken. Only the oldest
+/// write may try other members, because each copy of a write is one more entry in the log.
 #[test]
 fn writes_to_a_silent_group_are_not_all_copied() {
     const WRITES: u64 = 40;

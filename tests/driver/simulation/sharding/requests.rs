@@ -97,7 +97,7 @@ fn requests_end_with_a_timeout_a_limit_or_the_node() {
             let sent: Vec<_> = (1..LIMIT).map(|_| node.write(append(FAR))).collect();
             sleep(MOMENT);
             let unsent = node.write(append(FAR));
-            let excess = node.read(NEAR);
+            let excess = node.read(FAR);
             let rest = node.rest();
             node.shutdown_now();
             node.join().unwrap();
@@ -115,6 +115,29 @@ fn requests_end_with_a_timeout_a_limit_or_the_node() {
         assert_eq!(node.append(NEAR), Err(Error::NotApplied(Cause::TimedOut)));
         assert!((TIMEOUT..TIMEOUT + MOMENT).contains(&(sim.now() - began)));
         assert_eq!(node.length(FAR), Err(Error::NotApplied(Cause::TimedOut)));
+    });
+}
+
+#[test]
+fn workload_with_a_dead_group() {
+    const LIMIT: usize = 64;
+    scenario(|sim| {
+        let fixture = Fixture::new(2, |setup| {
+            setup.goals.replicas = 1;
+            setup.service.config.max_pending_requests = LIMIT;
+            setup.timing.request_timeout = SHORT_TIMEOUT;
+        });
+        let node = fixture.node(1);
+        assert_eq!(node.append(FAR), Ok(1));
+        let host = NodeId(2).into();
+        sim.inject(sim.pick(&[Fault::PowerCut(host), Fault::Isolate(host), Fault::Pause(host)]));
+        for round in 1..=20 {
+            node.with(|node| (0..LIMIT).for_each(|_| drop(node.write(append(FAR)))));
+            assert_eq!(node.append(NEAR), Ok(round), "the dead group has taken every slot");
+            sleep(MOMENT);
+        }
+        sim.heal_all();
+        eventually("the group has its slots back", || node.append(FAR).is_ok());
     });
 }
 
