@@ -14,8 +14,8 @@ const PERMITTED: RangeInclusive<Duration> = Duration::from_millis(200)..=Duratio
 /// A node measures its load in retry intervals, so many of them must fit into the timeout. The defaults have
 /// the same ratio.
 const INTERVALS_PER_TIMEOUT: u32 = 20;
-const HELP: &str = "How long a request may take before it fails, such as 500ms or 2s. Set it no longer than your clients \
-                    wait, or an overloaded cluster works only on requests that they have given up";
+const HELP: &str = "How long a request may take before it fails, such as 500ms or 2s. Lower it if your clients wait for less \
+                    than 2s, or an overloaded cluster works only on requests that they have given up";
 
 /// The option `--request-timeout`, for `#[command(flatten)]`. [`NodeArgs`](crate::NodeArgs) contains it.
 ///

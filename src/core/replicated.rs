@@ -91,7 +91,9 @@
 //!    that write. Further writes queue at the node, in order of arrival. After a timeout, or while more are
 //!    pending than one timeout can serve, those that have waited long go last. If they time out in the queue,
 //!    they fail as [`Error::NotApplied`], unless their caller has numbered them.
-//!    [Renewals](StateMachine::is_keep_alive) skip the queue.
+//!    [Renewals](StateMachine::is_keep_alive) skip the queue. If writes keep timing out for a whole
+//!    timeout, the node lowers the limit for two timeouts, and sends the newest writes first. Callers who give
+//!    up early then succeed, and stop retrying.
 //!
 //! These rules have limits:
 //!
@@ -104,6 +106,9 @@
 //! - Each replica may always have 16 writes in flight, or one of 16 KiB or more. If these minimums of all
 //!   replicas together take half of the timeout, fewer writes succeed than the capacity allows, or none. On a
 //!   host, each busy group has its own minimum.
+//! - Callers who give up early and retry can still sustain an overload. They must wait for a fifth of the
+//!   timeout if the state machine is the bottleneck, and otherwise for two fifths. They must wait for all of it
+//!   if the log advances only in occasional batches, as with slow fsyncs.
 //! - A session cannot acknowledge any response beyond its oldest waiting write. So one session admits about
 //!   [`max_responses`](SessionLimits::max_responses) writes per timeout, and rejects the others.
 //! - A majority sets the pace. A follower that is far behind catches up only after the overload, and its own

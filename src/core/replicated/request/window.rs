@@ -4,9 +4,18 @@
 //! A write that has timed out but may still be in the log is *abandoned*. The window also applies while there
 //! are abandoned writes. Otherwise each burst after a pause would be admitted whole, and the backlog would
 //! grow. An idle node remembers them without running a timer.
+//!
+//! Callers may give up long before `request_timeout`, and retry. If each admitted write takes longer than they
+//! wait, those retries sustain the overload after its cause has gone. So once writes have kept timing out
+//! for a whole timeout, the node *hurries* for two timeouts: it shrinks the window, and sends the newest writes
+//! first. That lets callers succeed, and stop retrying. Hurrying starves the older writes of patient callers,
+//! whose timeouts would keep it going, so the count begins again afterwards.
+
+use core::iter::repeat_n;
 
 use super::pending::{Key, Pending, Task, Wait};
 use super::probe::ProbeNumber;
+use crate::raft::Index;
 use crate::replicated::application::Application;
 use crate::replicated::{Cause, Config, Replica};
 use crate::window::{self, Load, Timing};
@@ -18,6 +27,13 @@ pub(in crate::replicated) struct Window {
     /// The writes that have timed out but may still be in flight, and the last probe that was sent before the
     /// latest of them.
     abandoned: Option<(Load, ProbeNumber)>,
+    /// For how many intervals writes have kept timing out, without us hurrying.
+    overloaded_for: u32,
+    /// For how many further intervals we hurry.
+    hurry_left: u32,
+    /// After a recent timeout: the applied index at the end of the last interval, and in how many intervals in
+    /// a row it has risen.
+    progress: (Index, u32),
 }
 
 impl Window {
@@ -57,6 +73,10 @@ impl Window {
             return;
         }
         self.limit.on_timeout(timing(config));
+        let timeout = timing(config).intervals(config.request_timeout);
+        if self.overloaded_for >= timeout {
+            self.hurry_left = timeout.saturating_mul(2);
+        }
         if !is_queued {
             let (load, after) = self.abandoned.get_or_insert_default();
             *load = load.plus(request.load());
@@ -70,15 +90,34 @@ impl Window {
         self.abandoned.take_if(|(_, after)| *after < probe);
     }
 
-    fn has_room(&self, under_way: Load, config: &Config) -> bool {
+    const fn is_hurrying(&self) -> bool {
+        self.hurry_left > 0
+    }
+
+    /// Advances the counters that decide whether we hurry. `applied` is the replica's applied index.
+    fn count_interval(&mut self, applied: Index) {
+        let counts = self.limit.has_timed_out() && !self.is_hurrying();
+        self.overloaded_for = if counts { self.overloaded_for.saturating_add(1) } else { 0 };
+        self.hurry_left = self.hurry_left.saturating_sub(1);
+        let (before, steady_for) = self.progress;
+        let steady_for = if applied > before { steady_for.saturating_add(1) } else { 0 };
+        self.progress = if self.limit.has_timed_out() { (applied, steady_for) } else { (Index(0), 0) };
+    }
+
+    /// Whether a write fits into the window, after that is divided by `divisor`.
+    fn has_room(&self, under_way: Load, divisor: usize, config: &Config) -> bool {
         let in_flight = self.abandoned.map_or(under_way, |(load, _)| under_way.plus(load));
-        self.limit.has_room(in_flight, config.max_pending_requests)
+        self.limit
+            .has_room(repeat_n(in_flight, divisor).fold(Load::NONE, Load::plus), config.max_pending_requests)
     }
 }
 
 impl<S: Application> Replica<S> {
     /// What a queued write of this age waits for.
     pub(super) fn place_in_queue(&self, age: u32) -> Wait {
+        if self.window.is_hurrying() {
+            return Wait::Window(age);
+        }
         let timing = timing(&self.config);
         let open = Load { requests: self.pending.len(), bytes: self.pending.bytes() };
         // If timeouts are unavoidable, don't wait for the first one. By then every write in flight would be
@@ -89,13 +128,30 @@ impl<S: Application> Replica<S> {
 
     /// The next queued write, if the window has capacity for it.
     pub(in crate::replicated) fn next_in_window(&self) -> Option<Key> {
-        let has_room =
-            self.window.is_limiting() && self.window.has_room(self.pending.under_way(), &self.config);
-        if has_room { self.first_in_queue() } else { None }
+        if !self.window.is_limiting() {
+            return None;
+        }
+        let (wait, key) = self.pending.first(Wait::Window(0), Wait::Window(u32::MAX))?;
+        self.window.has_room(self.pending.under_way(), self.window_divisor(wait), &self.config).then_some(key)
     }
 
-    fn first_in_queue(&self) -> Option<Key> {
-        self.pending.first(Wait::Window(0), Wait::Window(u32::MAX)).map(|(_, key)| key)
+    /// By how much the window shrinks for a write that has this place in the queue.
+    fn window_divisor(&self, wait: Wait) -> usize {
+        // Old writes stay limited when we stop hurrying. Their callers may have gone, and a full window of them
+        // would make the new writes slow again.
+        let is_old = self.window.limit.has_timed_out() && wait != Wait::Window(0);
+        // If the log advances only in occasional batches, as with slow fsyncs, a smaller window would not make
+        // writes faster, but only fewer. In contrast, committed entries that wait to be applied prove that the
+        // window is larger than the state machine needs.
+        let timing = timing(&self.config);
+        let is_steady = self.window.progress.1 > timing.intervals(timing.young_for());
+        if !is_steady || !(is_old || self.window.is_hurrying()) {
+            1
+        } else if self.raft().commit() > self.applied() {
+            4
+        } else {
+            2
+        }
     }
 
     /// The result of an unsent write, if our copy of its session already determines it: the write has run
@@ -130,6 +186,7 @@ impl<S: Application> Replica<S> {
                 write.delay = write.delay.saturating_add(1);
             }
         }
+        self.window.count_interval(self.applied());
         let must_limit = has_requests && self.window.has_abandoned();
         self.window.limit.end_interval(longest, must_limit, timing(&self.config));
     }

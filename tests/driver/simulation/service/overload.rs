@@ -1,13 +1,19 @@
 //! More writes than the cluster can serve, and more entries than a restarted node can receive at once.
 
+use std::time::Duration;
+
 use quorate::driver::service::Service;
 use quorate::raft::Index;
 use quorate::replicated::{Cause, Error, StateMachine};
 use quorate::testing::simulation::{Fault, Sim, SimNode, Simulation};
 
 use super::fixture::{Counter, MILLISECOND, SECOND, SLOW, SLOW_TIME, elected, health, scripted};
+use crate::arrivals::{assert_latency_limits_no_burst, evenly, goodput, offer};
 use crate::bursts::{COMMAND_BYTES, Excess, OVERLOADED, assert_recovery};
 use crate::sites::SLOWEST;
+
+/// How many `SLOW` commands a service applies in a second.
+const CAPACITY: u32 = 50;
 
 #[test]
 #[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
@@ -26,6 +32,113 @@ fn workload_with_a_backlog() {
         let importer = sim.pick(&[0, 1]);
         let pending = sim.pick(&[75, 125, 200]);
         assert_ready_during_import(sim, &nodes, &nodes[importer], pending).await;
+    });
+}
+
+/// The load is half of the capacity. While all attempts fail, the retries make it one and a half times that.
+#[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
+fn workload_with_impatient_callers() {
+    Simulation::new(0..8).default_limits().run(async |sim| {
+        let nodes = elected(sim, &sim.service::<Counter>(3)).await;
+        let (per_second, end) = sim.pick(&[(4 * CAPACITY, 3), (CAPACITY, 12)]);
+        let mut times = [evenly(CAPACITY / 2, 0..end + 30), evenly(per_second, 2..end)].concat();
+        times.sort();
+        let arrivals = if sim.one_in(2) {
+            offer(sim, &nodes, &times, |service| write_impatiently(service.clone(), SECOND)).await
+        } else {
+            offer(sim, &nodes, &times, |service| write_impatiently(service.clone(), 2 * SECOND)).await
+        };
+        let failures = arrivals.iter().filter(|arrival| !arrival.is_ok);
+        let last = failures.map(|arrival| arrival.began).max().expect("the burst is an overload");
+        assert!(last < (end + 20) * SECOND, "a caller fails at {last:?}, after a burst until {end} s");
+    });
+}
+
+/// Makes three attempts, and gives each up after `patience`.
+async fn write_impatiently(service: Service<Counter>, patience: Duration) -> Result<u64, Error> {
+    let sim = Sim::current().unwrap();
+    for _ in 0..3 {
+        if let Some(Ok(sum)) = sim.timeout(patience, service.write(SLOW)).await {
+            return Ok(sum);
+        }
+        sim.delay(100 * MILLISECOND).await;
+    }
+    Err(Error::Unknown(Cause::TimedOut))
+}
+
+#[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
+fn workload_with_a_lasting_overload() {
+    Simulation::new(0..2).default_limits().repeat_first(0).run(async |sim| {
+        let nodes = elected(sim, &sim.service::<Counter>(3)).await;
+        let times = evenly(CAPACITY * 6 / 5, 0..90);
+        let arrivals = offer(sim, &nodes, &times, |service| service.write(SLOW)).await;
+        let share = goodput(&arrivals, 60..90) / f64::from(CAPACITY);
+        assert!(share >= 0.85, "{share} of the capacity succeeds");
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
+fn workload_with_high_latency() {
+    Simulation::new(0..4).default_limits().run(async |sim| {
+        let mut nodes = elected(sim, &sim.service::<Counter>(3)).await;
+        nodes.rotate_left(sim.pick(&[0, 1]));
+        assert_latency_limits_no_burst(sim, &nodes, |service| service.write(1)).await;
+    });
+}
+
+/// Each write takes over a second even without a queue, so a node that shrank its window would never catch up.
+#[test]
+fn slow_disks_recover_from_a_hang_under_load() {
+    scripted(async |sim| {
+        let nodes = elected(sim, &sim.service::<Counter>(3)).await;
+        for node in &nodes {
+            node.call(async |service| service.write(1).await).await.unwrap().unwrap();
+            sim.inject(Fault::SlowDisk(node.host(), 600 * MILLISECOND));
+        }
+        let hang = async || {
+            sim.sleep(2 * SECOND).await;
+            nodes.iter().for_each(|node| sim.inject(Fault::HungDisk(node.host())));
+            sim.sleep(6 * SECOND).await;
+            nodes.iter().for_each(|node| sim.heal(Fault::HungDisk(node.host())));
+        };
+        let load = async || {
+            let arrivals = offer(sim, &nodes[1..2], &evenly(100, 0..35), |service| service.write(1)).await;
+            let last = arrivals.iter().filter(|arrival| !arrival.is_ok).map(|arrival| arrival.began).max();
+            assert!(last.is_some_and(|last| last < 20 * SECOND), "{last:?}");
+        };
+        super::both(sim, load, hang).await;
+        sim.heal_all();
+    });
+}
+
+/// After a timeout, a node sends its newest writes first. The older ones then time out, which must not keep it
+/// doing so for as long as the import lasts.
+#[test]
+fn a_bounded_import_recovers_from_a_hung_disk() {
+    scripted(async |sim| {
+        let [node] = sim.service::<Counter>(1).all().try_into().unwrap();
+        let import = async |service: &Service<Counter>| {
+            service.write(1).await.unwrap();
+            let start = sim.now();
+            let caller = async |_| {
+                while sim.now() < start + 35 * SECOND {
+                    let began = sim.now() - start;
+                    let result = service.write(SLOW).await;
+                    assert!(result.is_ok() || began < 25 * SECOND, "{result:?} at {began:?}");
+                }
+            };
+            sim.concurrently(125, caller).await;
+        };
+        let hang = async || {
+            sim.sleep(3 * SECOND).await;
+            sim.inject(Fault::HungDisk(node.host()));
+            sim.sleep(6 * SECOND).await;
+            sim.heal_all();
+        };
+        super::both(sim, async || node.call(&import).await.unwrap(), hang).await;
     });
 }
 
