@@ -1,7 +1,6 @@
 //! Bottlenecks, and callers who offer a multiple of their capacity. The callers use all nodes in turn, and repeat no write.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::time::Duration;
 
 use super::cluster::{Cluster, Costs, NODES};
@@ -9,8 +8,8 @@ use super::cluster::{Cluster, Costs, NODES};
 const SECOND: Duration = Duration::from_secs(1);
 /// The bytes that the entry of a write has beside its command, roughly.
 const ENTRY_BYTES: u32 = 20;
-/// The seconds of a run whose successes count. The backlog of its start takes most of the earlier ones.
-const MEASURED: Range<u32> = 20..40;
+/// Successes are counted in periods of this length.
+pub(crate) const PERIOD: Duration = Duration::from_secs(20);
 
 /// A local network, and a fast disk.
 pub(crate) const FAST: Costs = Costs {
@@ -56,19 +55,29 @@ impl Bottleneck {
         Self { name: format!("apply of {apply:?}"), costs: Costs { apply, ..FAST }, command_bytes: 100 }
     }
 
-    /// The successes under a lasting `load`. Both are multiples of the capacity.
+    /// The successes under a lasting `load`, in its second period. The backlog of its start takes most of the first.
     pub(crate) fn goodput(&self, load: f64) -> f64 {
+        self.course(load, 2)[1]
+    }
+
+    /// The successes in each of the first `periods` of a lasting `load`. Both are multiples of the capacity.
+    pub(crate) fn course(&self, load: f64, periods: u32) -> Vec<f64> {
         let mut cluster = Cluster::new(self.costs);
-        let measured = cluster.now.after(MEASURED.start * SECOND)..cluster.now.after(MEASURED.end * SECOND);
+        let start = cluster.now;
         for node in NODES.into_iter().cycle() {
-            if cluster.now >= measured.end {
+            if cluster.now.since(start) >= PERIOD * periods {
                 break;
             }
             cluster.write(node, self.command_bytes as usize);
             cluster.run_for(self.work().div_f64(load));
         }
-        let successes = cluster.answers.iter().filter(|it| it.result.is_ok() && measured.contains(&it.ended));
-        successes.count() as f64 * self.work().as_secs_f64() / MEASURED.len() as f64
+        let goodput = |period: u32| {
+            let times = start.after(PERIOD * period)..start.after(PERIOD * (period + 1));
+            let successes =
+                cluster.answers.iter().filter(|it| it.result.is_ok() && times.contains(&it.ended));
+            successes.count() as f64 * self.work().div_duration_f64(PERIOD)
+        };
+        (0..periods).map(goodput).collect()
     }
 
     /// At half load, 10 s of further work arrive within a second. Returns when the last write began that has failed, or `None` if

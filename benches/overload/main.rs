@@ -5,13 +5,17 @@ mod load;
 
 use std::error::Error;
 use std::path::Path;
+use std::time::Duration;
 
 use plotters::prelude::*;
 
-use load::Bottleneck;
+use load::{Bottleneck, PERIOD};
 
 /// In multiples of the capacity.
 const LOADS: [f64; 5] = [0.5, 1.0, 2.0, 4.0, 10.0];
+/// A slight overload takes longest to settle, because its queue grows slowly.
+const LASTING_LOAD: f64 = 1.2;
+const LASTING_PERIODS: u32 = 9;
 
 /// The name of a bottleneck, and its successes in percent at each of the loads.
 type Curve = (String, [f64; LOADS.len()]);
@@ -30,10 +34,26 @@ fn main() -> Result<(), Box<dyn Error>> {
         println!("| {} | {cells} | {} |", bottleneck.name, recovery.as_deref().unwrap_or("over 30 s"));
         curves.push((bottleneck.name, percents));
     }
+    print_courses();
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join("overload.svg");
     plot(&curves, &path)?;
     println!("\nThe plot is in {}.", path.display());
     Ok(())
+}
+
+fn print_courses() {
+    println!(
+        "\nSuccesses in percent of the capacity at a load of {LASTING_LOAD}, in each period up to this time.\n"
+    );
+    let ends: Vec<_> =
+        (1..=LASTING_PERIODS).map(|period| format!("{} s", (PERIOD * period).as_secs())).collect();
+    println!("| bottleneck | {} |", ends.join(" | "));
+    println!("|---|{}", "--:|".repeat(ends.len()));
+    for bottleneck in Bottleneck::all().into_iter().chain([Bottleneck::apply(Duration::from_millis(40))]) {
+        let course = bottleneck.course(LASTING_LOAD, LASTING_PERIODS);
+        let cells: Vec<_> = course.iter().map(|share| format!("{:.0}", 100.0 * share)).collect();
+        println!("| {} | {} |", bottleneck.name, cells.join(" | "));
+    }
 }
 
 fn plot(curves: &[Curve], path: &Path) -> Result<(), Box<dyn Error>> {
