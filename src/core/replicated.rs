@@ -106,9 +106,9 @@
 //! - Each replica may always have 16 writes in flight, or one of 16 KiB or more. If these minimums of all
 //!   replicas together take half of the timeout, fewer writes succeed than the capacity allows, or none. On a
 //!   host, each busy group has its own minimum.
-//! - Callers who give up early and retry can still sustain an overload. They must wait for a fifth of the
-//!   timeout if the state machine is the bottleneck, and otherwise for two fifths. They must wait for all of it
-//!   if the log advances only in occasional batches, as with slow fsyncs.
+//! - Callers who give up in less than two fifths of the timeout, and retry, can sustain an overload. So can
+//!   those who wait for less than all of it, if the log advances only in occasional batches, as with slow
+//!   fsyncs, or if the minimums above take much of the callers' time.
 //! - A session cannot acknowledge any response beyond its oldest waiting write. So one session admits about
 //!   [`max_responses`](SessionLimits::max_responses) writes per timeout, and rejects the others.
 //! - A majority sets the pace. A follower that is far behind catches up only after the overload, and its own

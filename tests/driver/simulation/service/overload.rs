@@ -1,7 +1,5 @@
 //! More writes than the cluster can serve, and more entries than a restarted node can receive at once.
 
-use std::time::Duration;
-
 use quorate::driver::service::Service;
 use quorate::raft::Index;
 use quorate::replicated::{Cause, Error, StateMachine};
@@ -44,22 +42,18 @@ fn workload_with_impatient_callers() {
         let (per_second, end) = sim.pick(&[(4 * CAPACITY, 3), (CAPACITY, 12)]);
         let mut times = [evenly(CAPACITY / 2, 0..end + 30), evenly(per_second, 2..end)].concat();
         times.sort();
-        let arrivals = if sim.one_in(2) {
-            offer(sim, &nodes, &times, |service| write_impatiently(service.clone(), SECOND)).await
-        } else {
-            offer(sim, &nodes, &times, |service| write_impatiently(service.clone(), 2 * SECOND)).await
-        };
+        let arrivals = offer(sim, &nodes, &times, |service| write_impatiently(service.clone())).await;
         let failures = arrivals.iter().filter(|arrival| !arrival.is_ok);
         let last = failures.map(|arrival| arrival.began).max().expect("the burst is an overload");
         assert!(last < (end + 20) * SECOND, "a caller fails at {last:?}, after a burst until {end} s");
     });
 }
 
-/// Makes three attempts, and gives each up after `patience`.
-async fn write_impatiently(service: Service<Counter>, patience: Duration) -> Result<u64, Error> {
+/// Makes three attempts, and gives each up after 2 s.
+async fn write_impatiently(service: Service<Counter>) -> Result<u64, Error> {
     let sim = Sim::current().unwrap();
     for _ in 0..3 {
-        if let Some(Ok(sum)) = sim.timeout(patience, service.write(SLOW)).await {
+        if let Some(Ok(sum)) = sim.timeout(2 * SECOND, service.write(SLOW)).await {
             return Ok(sum);
         }
         sim.delay(100 * MILLISECOND).await;
