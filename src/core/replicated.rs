@@ -91,7 +91,9 @@
 //!    that write. Further writes queue at the node, in order of arrival. After a timeout, or while more are
 //!    pending than one timeout can serve, those that have waited long go last. If they time out in the queue,
 //!    they fail as [`Error::NotApplied`], unless their caller has numbered them.
-//!    [Renewals](StateMachine::is_keep_alive) skip the queue.
+//!    [Renewals](StateMachine::is_keep_alive) skip the queue. If writes keep timing out for a whole
+//!    timeout, the node lowers the limit for two timeouts, and sends the newest writes first. Callers who give
+//!    up early then succeed, and stop retrying.
 //!
 //! These rules have limits:
 //!
@@ -104,6 +106,9 @@
 //! - Each replica may always have 16 writes in flight, or one of 16 KiB or more. If these minimums of all
 //!   replicas together take half of the timeout, fewer writes succeed than the capacity allows, or none. On a
 //!   host, each busy group has its own minimum.
+//! - Callers who give up in less than two fifths of the timeout, and retry, can sustain an overload. So can
+//!   those who wait for less than all of it, if the log advances only in occasional batches, as with slow
+//!   fsyncs, or if the minimums above take much of the callers' time.
 //! - A session cannot acknowledge any response beyond its oldest waiting write. So one session admits about
 //!   [`max_responses`](SessionLimits::max_responses) writes per timeout, and rejects the others.
 //! - A majority sets the pace. A follower that is far behind catches up only after the overload, and its own
