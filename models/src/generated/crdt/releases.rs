@@ -153,9 +153,10 @@ fn write_as_older(
     let read = new::Stage::Open(7);
     match dice.roll(0..=5) {
         0 => {
-            let has_count = before.visits.len() + before.board.views.len() > 0;
+            // Only a counter that the older release can read makes it refuse the removal.
+            let has_count = before.visits.iter().any(|(stage, _)| known(stage).is_some());
             let remains = apply(vec![MapOp::Remove(key)]).is_some();
-            assert_eq!(remains, has_count, "a removal takes the unknown entries too, but no count");
+            assert_eq!(remains, has_count, "a removal takes the unknown entries too, but no known count");
         }
         1 => {
             let task = apply(vec![update(old::TaskOp::Stage(written))]).unwrap();
