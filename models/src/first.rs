@@ -9,6 +9,7 @@ mod breaker;
 mod canonical_log;
 mod commit;
 mod crdt;
+mod new_disk;
 mod plan;
 mod raft;
 mod refinement;
