@@ -122,11 +122,20 @@ fn a_refused_replacement_does_not_lock_the_original_out() {
         let mut banks = Banks::new();
         let mut original = new_store();
         banks.run(&mut original, old, &[ALICE]);
-        // The second attempt meets the tombstones that the abort of the first has left at both.
+        // The second attempt meets the tombstone that the abort of the first has left at bob.
         for _ in 0..2 {
             assert!(!has_committed(&banks.run(&mut new_store(), new, &[ALICE, BOB])));
         }
         assert!(has_committed(&banks.run(&mut original, old, &[ALICE, BOB])));
+
+        // A replacement that began a whole batch sends more aborts than a participant keeps tombstones.
+        let Notice::Begun { tx, .. } = banks.run(&mut new_store(), new, &[ALICE])[0] else { panic!() };
+        for number in tx.number..tx.number + 10 {
+            let tx = TxId { number, ..tx };
+            banks
+                .deliver(ALICE, Message::Decision { tx, mode: Mode::PresumedAbort, outcome: Outcome::Abort });
+        }
+        (0..10).for_each(|_| assert!(has_committed(&banks.run(&mut original, old, &[ALICE, BOB]))));
     }
 }
 

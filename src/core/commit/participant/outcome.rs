@@ -21,6 +21,13 @@ impl<W: Payload> Participant<W> {
         let mut heuristic_outcome = None;
         let found = self.table.find(tx);
         match self.table.lookup(tx, found) {
+            // We refuse the prepares of this store. Tombstones of its aborts would raise the low watermark into
+            // its series, which locks the original store out. Should we accept a late prepare after all, our
+            // inquiry gets the presumed abort. The other modes cannot do without the tombstone.
+            Lookup::Unknown
+                if outcome == Outcome::Abort
+                    && mode == Mode::PresumedAbort
+                    && self.table.knows_other_store(tx) => {}
             // The abort arrived before the prepare. Leave a tombstone, so that we vote no if the prepare
             // still arrives.
             Lookup::Unknown if outcome == Outcome::Abort => {
