@@ -217,7 +217,7 @@ fn their_counter_join() -> f64 {
     };
     let mut operations = Vec::from_iter((0..OPERATIONS).map(increment)).into_iter();
     time(OPERATIONS, |_| {
-        operations.next().into_iter().for_each(|operation| black_box(&mut counter).apply(operation))
+        operations.next().into_iter().for_each(|operation| black_box(&mut counter).apply(operation));
     })
 }
 
