@@ -225,16 +225,13 @@ impl SharedPolicy {
                     let now = self.now();
                     waited += now.since(asked);
                     match (admitted, call.left(now)) {
-                        (Ok(mut permit), left) if !left.is_zero() => {
+                        (Ok(permit), left) if !left.is_zero() => {
                             // Drop the previous result first. It may hold a pooled connection that this
                             // attempt needs.
                             last = None;
                             let given = left.min(limit);
-                            permit.allow(given);
-                            permit.awaits_result = true;
-                            let (future, unsent) = attempt(given, &mut call);
-                            permit.unsent = unsent;
-                            let running = Running { permit, began: now, given, full };
+                            let mut running = Running { permit, began: now, given, full };
+                            let future = running.start(|| attempt(given, &mut call));
                             in_flight.push((Box::pin(within(runtime, limit, future)), running));
                             call.report(Report::Admitted, now, jitter);
                         }
@@ -464,6 +461,18 @@ struct Running {
     given: Duration,
     /// What `given` would have been if the call had not spent time waiting for permits.
     full: Duration,
+}
+
+impl Running {
+    /// Prepares the permit, and then calls `attempt`, which does all its work right away if it is a blocking one.
+    fn start<F>(&mut self, attempt: impl FnOnce() -> (F, Option<Unsent>)) -> F {
+        let permit = &mut self.permit;
+        permit.allow(self.given);
+        permit.awaits_result = true;
+        let (future, unsent) = attempt();
+        permit.unsent = unsent;
+        future
+    }
 }
 
 /// The attempts of a call that are in flight. The future comes first in the tuple, so it is dropped before
