@@ -43,12 +43,6 @@ impl Resource<i64> for Account {
     async fn prepared(&self, _prefix: &str) -> Result<Vec<String>> {
         fs::read_dir(self.0.join("held"))?.map(|file| Ok(file?.file_name().display().to_string())).collect()
     }
-
-    // Under overload, further transactions wait or get `Busy`. Without a bound they all begin,
-    // time out, and delay the commits with their aborts.
-    fn max_prepared(&self) -> Option<usize> {
-        Some(50)
-    }
 }
 
 impl Account {
