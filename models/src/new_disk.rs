@@ -33,7 +33,7 @@ use quorate_check::world::{FoundState, Limits, Mistake, World};
 pub(crate) use protocols::PaxosCommit;
 #[cfg(feature = "tcc")]
 pub(crate) use protocols::Tcc;
-#[cfg(feature = "commit")]
+#[allow(unused_imports, reason = "`first.rs` needs this, and has no feature `commit`")]
 pub(crate) use protocols::TwoPhase;
 
 pub(crate) const VARIES: &str = "a coordinator that starts on an empty disk under its old id";
