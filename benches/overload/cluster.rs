@@ -223,7 +223,7 @@ fn appended_bytes(record: &RecordOf<Replica<Tally>>) -> u32 {
 }
 
 fn encoded_bytes(value: &impl serde::Serialize) -> u32 {
-    let bytes = postcard::experimental::serialized_size(value).expect("messages and entries can be encoded");
+    let bytes = postcard::serialized_size(value).expect("messages and entries can be encoded");
     u32::try_from(bytes).expect("a message is shorter than 4 GiB")
 }
 

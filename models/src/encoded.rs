@@ -31,6 +31,6 @@ impl<V: Serialize, E: Serialize, X: DeserializeOwned, F: DeserializeOwned> Durab
 }
 
 pub(crate) fn convert<T: DeserializeOwned>(value: &impl Serialize) -> T {
-    let bytes = postcard::to_extend(value, Vec::new()).expect("it encodes");
+    let bytes = postcard::to_vec(value).expect("it encodes");
     postcard::from_bytes(&bytes).expect("it decodes")
 }

@@ -35,7 +35,7 @@ fn reachable(first: State) -> Vec<State> {
 
 #[test]
 fn transaction_commit_of_three_has_34_states() {
-    let states = reachable(State::from_elem(Manager::Working, 3));
+    let states = reachable(State::from([Manager::Working; 3]));
     assert_eq!(states.len(), 34);
     assert!(
         !states.iter().any(|state| state.contains(&Manager::Committed) && state.contains(&Manager::Aborted))
@@ -45,8 +45,7 @@ fn transaction_commit_of_three_has_34_states() {
 #[test]
 fn exactly_the_sequences_of_steps_are_accepted() {
     let all = [Manager::Working, Manager::Prepared, Manager::Committed, Manager::Aborted];
-    let states =
-        || (0..64).map(|code| State::from_slice(&[all[code % 4], all[code / 4 % 4], all[code / 16]]));
+    let states = || (0..64).map(|code| State::from([all[code % 4], all[code / 4 % 4], all[code / 16]]));
     for from in states() {
         let later = reachable(from.clone());
         for to in states() {

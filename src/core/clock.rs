@@ -45,7 +45,8 @@ use crate::id::{NodeId, id};
 
 id!(
     /// One run of a node, from its start to its end. Drawn at random from all 64-bit numbers, at every start.
-    Epoch(u64), "epoch-"
+    Epoch(u64),
+    "epoch-"
 );
 crate::id::no_nodes_inside!(Epoch);
 

@@ -29,7 +29,8 @@ pub(crate) use id;
 
 id!(
     /// A node of a cluster. The id of a removed node is never given to another node.
-    NodeId(u64), "n"
+    NodeId(u64),
+    "n"
 );
 id!(
     /// A cluster. Frames and durable records of another cluster are rejected.
@@ -38,23 +39,28 @@ id!(
     /// Calls, CRDTs, leaderless stores and commit protocols have no such identity. Neither have the clients and outside peers of an
     /// `on_raft` group, or the groups of a plain `Host` before their first election. Only distinct ids, or a secret or an authority for
     /// each cluster, separate those.
-    ClusterId(u64), "cluster-"
+    ClusterId(u64),
+    "cluster-"
 );
 id!(
     /// One of the Raft groups that share a host. The id of a removed group is never given to another group.
-    GroupId(u32), "group-"
+    GroupId(u32),
+    "group-"
 );
 id!(
     /// Correlates a request with its reply. The application chooses it; machines do not interpret it.
-    RequestId(u64), "r"
+    RequestId(u64),
+    "r"
 );
 id!(
     /// Names a durable cell of one machine.
-    CellId(u8), "cell-"
+    CellId(u8),
+    "cell-"
 );
 id!(
     /// Names a durable log of one machine.
-    LogId(u8), "log-"
+    LogId(u8),
+    "log-"
 );
 
 /// Implements `Permute` for types that hold no node ids.

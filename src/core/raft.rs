@@ -148,11 +148,13 @@ use transfer::Handover;
 
 id!(
     /// A term, Raft's logical clock. Each term has at most one leader. 0 is before the first election.
-    Term(u64), "t"
+    Term(u64),
+    "t"
 );
 id!(
     /// An index in the log. The first entry is at 1; 0 is before it.
-    Index(u64), "i"
+    Index(u64),
+    "i"
 );
 
 /// The durable log of entries. Two other logs contain the chunks of snapshots: [`CHUNKS`].
@@ -548,7 +550,6 @@ impl<C: Payload> Raft<C> {
     }
 
     /// The entries that are cached in memory, with their indices.
-    #[must_use]
     pub fn cached(&self) -> impl DoubleEndedIterator<Item = (Index, &Entry<C>)> {
         self.log.cached()
     }

@@ -112,7 +112,8 @@ impl Endpoint {
 id!(
     /// One generation of an endpoint. An endpoint that is removed and added again has a new id, so the late result of a call or
     /// a check cannot be attributed to its successor.
-    EndpointId(u64), "endpoint-"
+    EndpointId(u64),
+    "endpoint-"
 );
 
 /// Sorts `endpoints` by name, so that the order in which they were listed has no effect, and removes those of

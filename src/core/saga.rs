@@ -178,28 +178,34 @@ use progress::Saga;
 
 id!(
     /// The id of a saga, unique for its orchestrator. Chosen by the application, never reused.
-    SagaId(u64), "saga-"
+    SagaId(u64),
+    "saga-"
 );
 id!(
     /// The id of a step: its position in the definition.
-    StepId(u8), "step-"
+    StepId(u8),
+    "step-"
 );
 id!(
     /// The id of a definition, shared by all of its versions.
-    DefinitionId(u64), "definition-"
+    DefinitionId(u64),
+    "definition-"
 );
 id!(
     /// A version of a definition. Do not change a version that has run: see [`Definition::fingerprint`].
-    Version(u32), "v"
+    Version(u32),
+    "v"
 );
 id!(
     /// Tells a service what to do for a step. The application chooses the meaning.
-    TaskId(u64), "task-"
+    TaskId(u64),
+    "task-"
 );
 id!(
     /// Numbers the starts of an orchestrator, across all processes that run it: a fencing token. Later epochs are
     /// higher; 0 is before the first.
-    Epoch(u64), "epoch-"
+    Epoch(u64),
+    "epoch-"
 );
 
 /// An orchestrator of sagas: it calls the services and decides when to compensate. See [the module](self).
@@ -334,7 +340,6 @@ impl<D: Payload> Orchestrator<D> {
     }
 
     /// The retained sagas, ended ones included, with their durable state.
-    #[must_use]
     pub fn sagas(&self) -> impl ExactSizeIterator<Item = (SagaId, &SagaState<D>)> {
         self.sagas.iter().map(|(id, saga)| (*id, &saga.state))
     }

@@ -195,7 +195,7 @@ impl<T: Clone + HasKey<K>, K: Clone> Sequence<T, K> {
 /// processor can load several keys in parallel.
 fn count_before<T>(items: &[T], is_before: impl Fn(&T) -> bool) -> usize {
     const JUMP: usize = 4;
-    let jumps = items.chunks_exact(JUMP).take_while(|block| is_before(&block[JUMP - 1])).count();
+    let jumps = items.as_chunks::<JUMP>().0.iter().take_while(|block| is_before(&block[JUMP - 1])).count();
     let skipped = jumps * JUMP;
     skipped + items[skipped..].iter().take(JUMP - 1).take_while(|item| is_before(item)).count()
 }

@@ -32,9 +32,11 @@ pub mod frame;
 mod self_describing;
 
 use alloc::vec::Vec;
+use core::convert::Infallible;
 use core::fmt;
 
 use postcard::ser_flavors::Flavor;
+use postcard::{BufferFull, DeserializerError, SerializerError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -131,7 +133,7 @@ impl core::error::Error for DecodeError {}
 
 /// The size of `value` inside a message or record. `usize::MAX` if it cannot be encoded.
 pub(crate) fn encoded_bytes(value: &impl Serialize) -> usize {
-    postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).unwrap_or(usize::MAX)
+    postcard::serialized_size(value).unwrap_or(usize::MAX)
 }
 
 /// Appends the version byte and the encoding of `value` to `out`: at most `limit` bytes.
@@ -156,7 +158,7 @@ fn encode_unguarded<T: Serialize + ?Sized>(
     let mut writer = Writer { out, left: limit };
     writer.try_push(VERSION).map_err(|_| EncodeError::TooLong { limit })?;
     postcard::serialize_with_flavor(value, writer).map_err(|error| match error {
-        postcard::Error::SerializeBufferFull => EncodeError::TooLong { limit },
+        SerializerError::PushError(BufferFull) => EncodeError::TooLong { limit },
         _ => EncodeError::Unsupported,
     })
 }
@@ -178,8 +180,7 @@ pub(crate) fn decode_in_any_order<T: Serialize + DeserializeOwned>(bytes: &[u8])
         bytes.sort_unstable();
         bytes
     };
-    let is_reordered =
-        || postcard::to_allocvec(&value).is_ok_and(|again| sorted(again) == sorted(body.into()));
+    let is_reordered = || postcard::to_vec(&value).is_ok_and(|again| sorted(again) == sorted(body.into()));
     if is_canonical(&value, body) || is_reordered() { Ok(value) } else { Err(DecodeError::NotCanonical) }
 }
 
@@ -200,7 +201,7 @@ fn decode_in_any_form<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), D
 /// Decodes postcard that has no version byte.
 fn decode_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, DecodeError> {
     let (value, rest) = postcard::take_from_bytes::<T>(body).map_err(|error| match error {
-        postcard::Error::DeserializeUnexpectedEnd => DecodeError::Truncated,
+        DeserializerError::Decode(postcard::DecodeError::Pop(_)) => DecodeError::Truncated,
         _ => DecodeError::Malformed,
     })?;
     if !rest.is_empty() {
@@ -285,22 +286,24 @@ struct Writer<'a> {
 
 impl Flavor for Writer<'_> {
     type Output = ();
+    type PushError = BufferFull;
+    type FinalizeError = Infallible;
 
     #[inline]
-    fn try_extend(&mut self, data: &[u8]) -> postcard::Result<()> {
-        self.left = self.left.checked_sub(data.len()).ok_or(postcard::Error::SerializeBufferFull)?;
+    fn try_extend(&mut self, data: &[u8]) -> Result<(), BufferFull> {
+        self.left = self.left.checked_sub(data.len()).ok_or(BufferFull)?;
         self.out.extend_from_slice(data);
         Ok(())
     }
 
     #[inline]
-    fn try_push(&mut self, data: u8) -> postcard::Result<()> {
-        self.left = self.left.checked_sub(1).ok_or(postcard::Error::SerializeBufferFull)?;
+    fn try_push(&mut self, data: u8) -> Result<(), BufferFull> {
+        self.left = self.left.checked_sub(1).ok_or(BufferFull)?;
         self.out.push(data);
         Ok(())
     }
 
-    fn finalize(self) -> postcard::Result<()> {
+    fn finalize(self) -> Result<(), Infallible> {
         Ok(())
     }
 }
@@ -312,20 +315,22 @@ struct Comparer<'a> {
 
 impl Flavor for Comparer<'_> {
     type Output = ();
+    type PushError = BufferFull;
+    type FinalizeError = BufferFull;
 
     #[inline]
-    fn try_extend(&mut self, data: &[u8]) -> postcard::Result<()> {
-        self.expected = self.expected.strip_prefix(data).ok_or(postcard::Error::SerializeBufferFull)?;
+    fn try_extend(&mut self, data: &[u8]) -> Result<(), BufferFull> {
+        self.expected = self.expected.strip_prefix(data).ok_or(BufferFull)?;
         Ok(())
     }
 
     #[inline]
-    fn try_push(&mut self, data: u8) -> postcard::Result<()> {
+    fn try_push(&mut self, data: u8) -> Result<(), BufferFull> {
         self.try_extend(&[data])
     }
 
-    fn finalize(self) -> postcard::Result<()> {
-        if self.expected.is_empty() { Ok(()) } else { Err(postcard::Error::SerializeBufferFull) }
+    fn finalize(self) -> Result<(), BufferFull> {
+        if self.expected.is_empty() { Ok(()) } else { Err(BufferFull) }
     }
 }
 

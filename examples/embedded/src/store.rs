@@ -48,7 +48,7 @@ impl Store {
     pub fn create(path: &Path) -> Fallible<Self> {
         let file = File::options().read(true).write(true).create_new(true).open(path);
         let file = file.map_err(|error| format!("cannot create {}: {error}", path.display()))?;
-        let database = Database::builder().create_file(file)?;
+        let database = Database::builder().create_with_backend(redb::backends::FileBackend::new(file))?;
         let store = Self { database, path: fs::canonicalize(path)?, has_failed: false };
         // An empty batch creates the tables, so that reads find them.
         store.commit::<(), ()>(&[])?;

@@ -49,7 +49,7 @@ impl Failures {
         let verified = verify();
         if matches!(verified, Err(Denied::Invalid)) {
             // Concurrent failures all count, even beyond the burst.
-            _ = slot.fetch_update(Relaxed, Relaxed, |state| take(state, Duration::MAX).ok());
+            _ = slot.try_update(Relaxed, Relaxed, |state| take(state, Duration::MAX).ok());
         }
         Ok(verified?)
     }

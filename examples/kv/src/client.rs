@@ -66,7 +66,7 @@ impl Admission {
 /// Accepts clients until the process ends.
 pub(crate) async fn accept(node: Node, listener: TcpListener, admission: Admission) {
     let places = Arc::new(Semaphore::new(admission.clients_max));
-    for id in 1.. {
+    for id in 1..=i64::MAX {
         let Ok((stream, _)) = listener.accept().await else {
             // Most likely there are no file descriptors left: wait until clients disconnect.
             sleep(Duration::from_millis(50)).await;

@@ -145,7 +145,7 @@ pub(crate) fn view(service: &Service<State>) -> View {
     let master = status.leader.filter(|leader| clients.contains_key(leader)).unwrap_or(me);
     let is_live = |node| members.iter().find(|member| member.node == node)?.is_live;
     let listed = |(node, address)| {
-        let slots = if node == master { vec![0..=SLOTS - 1] } else { Vec::new() };
+        let slots = Vec::from_iter((node == master).then_some(0..=SLOTS - 1));
         Listed { node, address, master, slots, is_live: is_live(node) }
     };
     let mut nodes: Vec<_> = clients.into_iter().map(listed).collect();

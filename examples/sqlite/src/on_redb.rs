@@ -102,7 +102,7 @@ impl DiskStateMachine for RedbBank {
         }
         transaction.commit()?;
         // The quota reserves no room for free pages in a copy.
-        copy.compact()?;
+        copy.compact(redb::CompactionMode::Balanced)?;
         Ok(())
     }
 }

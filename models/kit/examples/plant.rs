@@ -21,7 +21,7 @@ use mutants::sources::{Change, Sources};
 fn main() -> Result<(), String> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let (mode, edits) = arguments.split_first().ok_or("the mode is missing: `together` or `alone`")?;
-    let edits: Vec<&[String]> = edits.chunks_exact(4).collect();
+    let edits: Vec<&[String]> = edits.as_chunks::<4>().0.iter().map(|edit| &edit[..]).collect();
     let sources = Sources { root: Path::new("."), appendix: "" };
     if mode == "alone" {
         let _applied = sources.apply(changes(&sources, &edits)?)?;

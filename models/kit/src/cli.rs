@@ -429,7 +429,6 @@ impl Bounds {
 }
 
 /// Runs the command line of this process for the protocols of `registry`.
-#[must_use]
 pub fn main(registry: &Registry) -> ExitCode {
     let (mut out, mut err) = (std::io::stdout(), std::io::stderr());
     ExitCode::from(run(registry, std::env::args_os(), &mut Screen::terminal(&mut out, &mut err)))

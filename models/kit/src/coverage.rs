@@ -298,7 +298,7 @@ impl Serialize for Coverage {
 }
 
 /// The counters that one event of a node increments, by their numbers in a [`CoverageCounter`].
-pub(crate) type CounterIds = SmallVec<[u32; 2]>;
+pub(crate) type CounterIds = SmallVec<u32, 2>;
 
 /// What a coverage counter counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

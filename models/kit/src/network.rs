@@ -118,7 +118,7 @@ impl<M> InFlight<M> {
 /// receiver instead, and then from the oldest to the latest.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Network<M> {
-    messages: SmallVec<[Arc<InFlight<M>>; INLINE]>,
+    messages: SmallVec<Arc<InFlight<M>>, INLINE>,
     is_ordered: bool,
 }
 
@@ -249,7 +249,6 @@ impl<M> Network<M> {
     }
 
     /// The messages in flight, in a fixed order.
-    #[must_use]
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &Envelope<M>> {
         self.messages.iter().map(|flying| &flying.envelope)
     }

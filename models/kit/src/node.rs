@@ -196,7 +196,7 @@ impl<S: Spec> Node<S> {
     /// Resets the deadline of every timer to zero. The search fires a timer at any moment, regardless of its
     /// deadline, so in a world without a clock, deadlines would only make equivalent states look different.
     pub(crate) fn clear_due_times(&mut self) {
-        let set: SmallVec<[TimerOf<S>; 4]> = self.ledger.timers().iter().map(|(timer, _)| timer).collect();
+        let set: SmallVec<TimerOf<S>, 4> = self.ledger.timers().iter().map(|(timer, _)| timer).collect();
         set.into_iter().for_each(|timer| self.ledger.timers_mut().set(timer, Time::ZERO));
     }
 }

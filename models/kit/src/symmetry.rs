@@ -21,10 +21,10 @@ use crate::spec::Spec;
 use crate::world::{Action, Rules, Withheld, World, node_index};
 
 /// A renaming: node `i` becomes node `to[i]`.
-pub type Renaming = SmallVec<[u8; 8]>;
+pub type Renaming = SmallVec<u8, 8>;
 
 /// The sort keys of the nodes: their kinds, and summaries that do not contain names.
-type Summaries = SmallVec<[(u8, u64); 8]>;
+type Summaries = SmallVec<(u8, u64), 8>;
 
 /// The number of entries in each of the two generations of a worker's caches (see `cache.rs`).
 const CACHE_CAPACITY: usize = 1 << 14;
@@ -43,8 +43,8 @@ pub(crate) struct RenameCache {
 
 /// The node indices, sorted by their summaries. This is a separate, non-generic function so that the sort is
 /// compiled only once for all protocols.
-fn sorted_nodes(summaries: &Summaries) -> SmallVec<[u8; 8]> {
-    let mut order: SmallVec<[u8; 8]> = (0..=u8::MAX).take(summaries.len()).collect();
+fn sorted_nodes(summaries: &Summaries) -> SmallVec<u8, 8> {
+    let mut order: SmallVec<u8, 8> = (0..=u8::MAX).take(summaries.len()).collect();
     order.sort_by_key(|at| summaries[usize::from(*at)]);
     order
 }
@@ -97,14 +97,14 @@ impl<S: Spec> Rules<S> {
     }
 
     /// The kind of each node. Only nodes of one kind are interchangeable.
-    fn kinds(&self, world: &World<S>) -> SmallVec<[u8; 8]> {
+    fn kinds(&self, world: &World<S>) -> SmallVec<u8, 8> {
         world.ids().map(|id| self.spec().kind(id)).collect()
     }
 
     /// A hash of each node and of the messages in flight to and from it. It does not depend on node ids, so
     /// we can sort by it.
-    fn summaries(&self, world: &World<S>) -> SmallVec<[u64; 8]> {
-        let own: SmallVec<[u64; 8]> = world.nodes().iter().map(|node| node.signature(self.spec())).collect();
+    fn summaries(&self, world: &World<S>) -> SmallVec<u64, 8> {
+        let own: SmallVec<u64, 8> = world.nodes().iter().map(|node| node.signature(self.spec())).collect();
         let mut summaries = own.clone();
         for flying in world.network().messages() {
             let (from, to) = (node_index(flying.envelope().from), node_index(flying.envelope().to));
@@ -121,7 +121,7 @@ impl<S: Spec> Rules<S> {
 
     /// Breaks ties between summaries by mixing in `Spec::relation`: what each node knows about the
     /// others, and what they know about it.
-    fn refine(&self, world: &World<S>, summaries: &mut SmallVec<[u64; 8]>) {
+    fn refine(&self, world: &World<S>, summaries: &mut SmallVec<u64, 8>) {
         let own = summaries.clone();
         for (from, holder) in world.nodes().iter().enumerate() {
             for (to, about) in world.ids().enumerate() {
@@ -150,7 +150,7 @@ impl<S: Spec> Rules<S> {
             (prints, actions.len(), withheld, self.violated(world))
         };
         let expected_after = after(world);
-        let mut order: SmallVec<[u8; 8]> = (0..=u8::MAX).take(world.nodes().len()).collect();
+        let mut order: SmallVec<u8, 8> = (0..=u8::MAX).take(world.nodes().len()).collect();
         let all_tied: Summaries = self.kinds(world).into_iter().map(|kind| (kind, 0)).collect();
         let mut outcome = Ok(());
         for_each_order(&mut order, &all_tied, 0, &mut |order| {
@@ -370,7 +370,7 @@ fn has_ties(kinds: &[u8], summaries: &[u64]) -> bool {
 /// Calls `visit` with every permutation of `order[from..]` that only swaps nodes with equal summaries, so
 /// that it stays sorted.
 fn for_each_order(
-    order: &mut SmallVec<[u8; 8]>,
+    order: &mut SmallVec<u8, 8>,
     summaries: &[(u8, u64)],
     from: usize,
     visit: &mut dyn FnMut(&[u8]),

@@ -144,7 +144,7 @@ pub(crate) fn violation_text(property: &str, steps: usize, lines: &[String]) -> 
 
 /// One choice for every two bytes.
 pub(crate) fn choices_of(bytes: &[u8]) -> impl Iterator<Item = u16> {
-    bytes.chunks_exact(2).map(|pair| u16::from_le_bytes([pair[0], pair[1]]))
+    bytes.as_chunks().0.iter().copied().map(u16::from_le_bytes)
 }
 
 /// Walks from the first initial world. Every two bytes (little-endian) pick one action. Ends with the bytes or

@@ -100,7 +100,7 @@ fn common_properties<S: Spec>() -> Vec<Property<S>> {
 #[doc(alias = "state space")]
 #[doc(alias = "model checking")]
 pub struct World<S: Spec> {
-    pub(crate) nodes: SmallVec<[Arc<Frozen<S>>; INLINE_NODES]>,
+    pub(crate) nodes: SmallVec<Arc<Frozen<S>>, INLINE_NODES>,
     pub(crate) network: Network<MessageOf<S>>,
     pub(crate) spent: Spent,
     /// Set only in random walks and in replays of their traces. Unlike `spent`, it also counts the requests
@@ -131,7 +131,6 @@ impl<S: Spec> World<S> {
     }
 
     /// The machines, in the order of their names.
-    #[must_use]
     pub fn machines(&self) -> impl ExactSizeIterator<Item = &S::Machine> {
         self.nodes.iter().map(|node| &node.machine)
     }
@@ -201,7 +200,6 @@ impl<S: Spec> World<S> {
     }
 
     /// The ids of all nodes.
-    #[must_use]
     pub fn ids(&self) -> impl ExactSizeIterator<Item = NodeId> + use<S> {
         (0..u32::try_from(self.nodes.len()).unwrap_or(u32::MAX)).map(|id| NodeId(u64::from(id)))
     }

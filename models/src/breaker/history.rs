@@ -33,7 +33,7 @@ pub struct Sample {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Phase {
     /// Closed, with the last outcomes, oldest first.
-    Closed(SmallVec<[Sample; 4]>),
+    Closed(SmallVec<Sample, 4>),
     /// No call passes.
     Open {
         /// The lowest reading of the clock since it opened.
@@ -56,7 +56,7 @@ pub enum Phase {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct History {
     /// The callers that hold a token, sorted by token. All other callers are idle.
-    pub calls: SmallVec<[Call; 4]>,
+    pub calls: SmallVec<Call, 4>,
     /// The last token that a caller finished. We keep it so that we can try to finish it a second time.
     pub last_finished: Option<Token>,
     /// The state that the breaker should be in.

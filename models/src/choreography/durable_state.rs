@@ -22,7 +22,7 @@ pub(super) struct DurableSaga {
     pub(super) cancel_requested: bool,
     pub(super) end_acknowledged: bool,
     /// The number of failed attempts of each step, in the current direction.
-    failed_attempts: SmallVec<[u16; 8]>,
+    failed_attempts: SmallVec<u16, 8>,
 }
 
 impl DurableSaga {

@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct History {
     /// The sagas whose beginning became durable, in that order.
-    pub sagas: SmallVec<[SagaHistory; 1]>,
+    pub sagas: SmallVec<SagaHistory, 1>,
     /// How often an operator resolved a step.
     pub resolutions: u64,
 }

@@ -15,9 +15,9 @@ pub struct History {
     pub resolved: usize,
     /// The requests to begin a transaction that the coordinator has not answered yet. A crash of the
     /// coordinator drops them.
-    pub pending: SmallVec<[Pending; 1]>,
+    pub pending: SmallVec<Pending, 1>,
     /// The transactions whose id the coordinator has reported in `Begun`, sorted by id.
-    pub transactions: SmallVec<[TransactionHistory; 2]>,
+    pub transactions: SmallVec<TransactionHistory, 2>,
     /// The write-off that an operator has requested.
     pub write_off: Option<Box<WriteOffHistory>>,
 }
@@ -61,7 +61,7 @@ pub struct TransactionHistory {
     /// last started.
     pub outcome_notified: bool,
     /// Its participants, ascending.
-    pub participants: SmallVec<[ParticipantHistory; 3]>,
+    pub participants: SmallVec<ParticipantHistory, 3>,
 }
 
 /// A participant of a transaction, and its application.

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct History {
     /// The transactions, in the order in which they first appeared.
-    pub transactions: SmallVec<[TransactionHistory; 1]>,
+    pub transactions: SmallVec<TransactionHistory, 1>,
     /// The number of requested transactions. It stops at the limit of the world.
     pub requested: u8,
 }

@@ -77,7 +77,7 @@ fn has_outcome(world: &World<CommitOnRaftSpec>, outcome: Outcome) -> bool {
 }
 
 fn replicas_agree(world: &World<CommitOnRaftSpec>) -> bool {
-    let mut seen: smallvec::SmallVec<[_; 3]> = smallvec::SmallVec::new();
+    let mut seen: smallvec::SmallVec<_, 3> = smallvec::SmallVec::new();
     replicas(world).all(|replica| {
         let (upto, image) = (replica.raft().applying(), replica.committed());
         let agrees = seen.iter().all(|(at, other)| *at != upto || *other == image);

@@ -18,15 +18,15 @@ pub struct History {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct TransactionHistory {
     /// Its resource managers, ascending. Empty if the request to begin it was not observed.
-    pub managers: SmallVec<[NodeId; 4]>,
+    pub managers: SmallVec<NodeId, 4>,
     /// The vote that each resource manager has sent, sorted by resource manager.
-    pub votes: SmallVec<[(NodeId, Vote); 4]>,
+    pub votes: SmallVec<(NodeId, Vote), 4>,
     /// The first outcome that an application was notified of.
     pub outcome: Option<Outcome>,
     /// The highest ballot in which each acceptor has replied, sorted by acceptor.
-    pub promised: SmallVec<[(NodeId, Ballot); 4]>,
+    pub promised: SmallVec<(NodeId, Ballot), 4>,
     /// The votes that acceptors have reported as accepted: ballot, resource manager, vote, acceptor. Sorted.
-    pub accepted: SmallVec<[(Ballot, NodeId, Vote, NodeId); 8]>,
+    pub accepted: SmallVec<(Ballot, NodeId, Vote, NodeId), 8>,
 }
 
 impl History {

@@ -167,8 +167,8 @@ impl Waiter {
 pub(super) struct History {
     /// The running calls: the policy's token for each, and the token that the reference `breaker` issued for
     /// it.
-    pub(super) running: SmallVec<[(Token, Option<Token>); 2]>,
-    waiting: SmallVec<[Waiter; 2]>,
+    pub(super) running: SmallVec<(Token, Option<Token>), 2>,
+    waiting: SmallVec<Waiter, 2>,
     /// The last token that was finished or dismissed. We keep it so that we can try to finish it again.
     pub(super) ended: Option<Token>,
     /// The last reading of the clock.

@@ -91,13 +91,13 @@ pub struct CommittedEntry<C = Command> {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct History<C = Command, R = ()> {
     /// The elected leaders, by term.
-    pub leaders: SmallVec<[(Term, NodeId); 4]>,
+    pub leaders: SmallVec<(Term, NodeId), 4>,
     /// The committed log: index 1 is first.
-    pub committed: SmallVec<[CommittedEntry<C>; 4]>,
+    pub committed: SmallVec<CommittedEntry<C>, 4>,
     /// The last vote that each node has sent, as its term and candidate, indexed by node. A vote is forgotten
     /// once the node's disk has a later term, because the node can then never vote in that term again. A
     /// separate check ensures that terms never decrease.
-    pub votes: SmallVec<[Option<(Term, NodeId)>; 5]>,
+    pub votes: SmallVec<Option<(Term, NodeId)>, 5>,
     /// The nodes whose disks were wiped, and that have not taken part since. They count as still holding the
     /// committed entries, because a node that stays out cannot help to elect a leader without them.
     pub emptied: NodeSet,
@@ -132,7 +132,7 @@ impl<C, R> Default for History<C, R> {
 
 impl<C, R: Clone + Default> History<C, R> {
     pub(super) fn new(nodes: usize) -> Self {
-        let (votes, replicas) = (SmallVec::from_elem(None, nodes), vec![R::default(); nodes]);
+        let (votes, replicas) = (std::iter::repeat_n(None, nodes).collect(), vec![R::default(); nodes]);
         Self { votes, replicas, ..Self::default() }
     }
 }

@@ -297,7 +297,7 @@ fn replicas_agree<A: Application>(world: &World<RaftSpec<A>>) -> bool {
 }
 
 /// The terms of all entries of a log, from index 1 on.
-type Terms = SmallVec<[Term; 64]>;
+type Terms = SmallVec<Term, 64>;
 
 /// The term of each entry in a node's log. For entries that a snapshot has replaced, the terms come from the
 /// committed history.
@@ -318,7 +318,7 @@ fn terms<C: Payload, R>(raft: &Raft<C>, history: &History<C, R>) -> Terms {
 
 fn logs_match<A: Application>(world: &World<RaftSpec<A>>) -> bool {
     let logs = world.machines().map(|raft| (raft, terms(raft, world.history())));
-    let logs: SmallVec<[(&RaftOf<A>, Terms); 5]> = logs.collect();
+    let logs: SmallVec<(&RaftOf<A>, Terms), 5> = logs.collect();
     logs.iter().enumerate().all(|(at, a)| logs.iter().skip(at + 1).all(|b| match_up(a, b)))
 }
 
@@ -360,7 +360,7 @@ fn acknowledgements_are_durable<A: Application>(world: &World<RaftSpec<A>>) -> b
     });
     // If the log is durable up to an index, it is durable up to any lower one. So only the highest acknowledgement need
     // be checked.
-    let mut farthest: SmallVec<[(NodeId, NodeId, Term, Index); 8]> = SmallVec::new();
+    let mut farthest: SmallVec<(NodeId, NodeId, Term, Index), 8> = SmallVec::new();
     for (from, to, message) in flying.chain(owed) {
         if let Message::AppendEntriesReply { term, outcome: Outcome::Matched(index), .. } = message {
             let same =
@@ -408,7 +408,8 @@ fn snapshot_end<C>(disk: &Image<Cell, Entry<C>>) -> u64 {
 
 fn committed_is_durable<A: Application>(world: &World<RaftSpec<A>>) -> bool {
     let (nodes, committed) = (world.nodes(), &world.history().committed);
-    let mut holders: SmallVec<[NodeSet; 64]> = SmallVec::from_elem(NodeSet::default(), committed.len());
+    let mut holders: SmallVec<NodeSet, 64> =
+        std::iter::repeat_n(NodeSet::default(), committed.len()).collect();
     for (id, node) in world.ids().zip(nodes) {
         // Count a wiped disk as if it still held the entries. Its node no longer takes part, so it cannot
         // help to elect a leader that lacks them.

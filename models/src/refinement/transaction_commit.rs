@@ -15,7 +15,7 @@ pub(crate) enum Manager {
 }
 
 /// The states of all resource managers of one transaction.
-pub(crate) type State = SmallVec<[Manager; 4]>;
+pub(crate) type State = SmallVec<Manager, 4>;
 
 /// The states after each step that the resource manager at `index` can take: the paper's actions `Prepare` and `Decide`.
 pub(crate) fn steps_of(state: &State, index: usize) -> impl Iterator<Item = State> {

@@ -11,9 +11,9 @@ use crate::plan::transitive_dependents;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct History {
     /// The sagas whose beginning became durable, in that order.
-    pub sagas: SmallVec<[SagaHistory; 1]>,
+    pub sagas: SmallVec<SagaHistory, 1>,
     /// For each node, the latest epoch in which it has answered a call.
-    pub latest_epochs: SmallVec<[Epoch; 3]>,
+    pub latest_epochs: SmallVec<Epoch, 3>,
     /// How often an operator resolved a step.
     pub resolutions: u64,
 }
@@ -33,7 +33,7 @@ pub struct SagaHistory {
     pub is_compensating: bool,
     /// The durable number of failed attempts of each step. The counts restart at 0 when the compensation
     /// begins.
-    pub failed_attempts: SmallVec<[u16; 4]>,
+    pub failed_attempts: SmallVec<u16, 4>,
     /// Whether it is durable that the saga was forgotten.
     pub forgotten: bool,
     /// The steps that their services reported as done.
@@ -72,7 +72,7 @@ impl SagaHistory {
             refused: none,
             undone: none,
             is_compensating: false,
-            failed_attempts: SmallVec::from_elem(0, steps),
+            failed_attempts: std::iter::repeat_n(0, steps).collect(),
             forgotten: false,
             has_effect: none,
             never_had_effect: none,

@@ -80,7 +80,7 @@ fn retries(bytes: &[u8]) -> Outcome {
     }
     file["failed"] = json!(true);
     ensure(from_value::<retry::Config>(file).is_err(), "true is no backoff")?;
-    let encoded = postcard::to_extend(&config, Vec::new()).map_err(|error| error.to_string())?;
+    let encoded = postcard::to_vec(&config).map_err(|error| error.to_string())?;
     ensure(postcard::from_bytes(&encoded) == Ok(config), "a configuration reads back from bytes")?;
     Ok(1)
 }
@@ -95,7 +95,7 @@ fn ids(bytes: &[u8]) -> Outcome {
     ensure(from_value(json!(id)).ok() == Some(id), "an id reads back from JSON")?;
     let is_exact = (0..1 << 53).contains(&number);
     ensure(from_value(json!(number)).ok() == is_exact.then_some(id), "only an exact number is an id")?;
-    let encoded = postcard::to_extend(&id, Vec::new()).map_err(|error| error.to_string())?;
+    let encoded = postcard::to_vec(&id).map_err(|error| error.to_string())?;
     ensure(postcard::from_bytes(&encoded) == Ok(id), "an id reads back from bytes")?;
     Ok(1)
 }

@@ -167,7 +167,7 @@ fn prepared(number: u64, work: Work) -> Entry<Work> {
 
 /// Encodes a value, and decodes the bytes as another type.
 fn convert<T: DeserializeOwned>(value: &impl Serialize) -> Result<T, String> {
-    let bytes = postcard::to_extend(value, Vec::new()).map_err(|error| error.to_string())?;
+    let bytes = postcard::to_vec(value).map_err(|error| error.to_string())?;
     postcard::from_bytes(&bytes).map_err(|error| error.to_string())
 }
 

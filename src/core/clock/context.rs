@@ -54,7 +54,7 @@ impl DotRange {
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CausalContext {
     /// Sorted and maximal: no run overlaps another, or follows another without a gap.
-    runs: SmallVec<[DotRange; 1]>,
+    runs: SmallVec<DotRange, 1>,
 }
 
 impl CausalContext {
@@ -279,7 +279,7 @@ impl CausalContext {
 impl From<DotRange> for CausalContext {
     #[inline]
     fn from(run: DotRange) -> Self {
-        if run.is_valid() { Self { runs: SmallVec::from_buf([run]) } } else { Self::default() }
+        if run.is_valid() { Self { runs: SmallVec::from([run]) } } else { Self::default() }
     }
 }
 
@@ -298,7 +298,7 @@ impl FromIterator<Dot> for CausalContext {
 impl CausalContext {
     /// Validates decoded ranges. They must be sorted, and must neither overlap nor touch, so that each set
     /// has only one encoding.
-    pub(crate) fn checked(runs: SmallVec<[DotRange; 1]>) -> Result<Self, &'static str> {
+    pub(crate) fn checked(runs: SmallVec<DotRange, 1>) -> Result<Self, &'static str> {
         let apart = |pair: &[DotRange]| match pair {
             [a, b] => a.start() < b.start() && !a.reaches(b),
             _ => true,

@@ -70,7 +70,7 @@ struct Transaction<W> {
     mode: Mode,
     phase: Phase,
     /// The participants, ascending. Once the transaction is decided, only those whose acknowledgement is awaited.
-    branches: SmallVec<[Branch<W>; 4]>,
+    branches: SmallVec<Branch<W>, 4>,
     /// Whether the vote timer, which all transactions share, has fired once for this transaction. If so, the
     /// next expiry aborts the transaction.
     vote_timer_expired: bool,

@@ -30,7 +30,7 @@ impl fmt::Display for TxId {
 }
 
 /// A list of nodes. Up to four are stored without allocating.
-pub type Nodes = SmallVec<[NodeId; 4]>;
+pub type Nodes = SmallVec<NodeId, 4>;
 
 /// Searches for `number` in a slice that is sorted by `number_of`. Returns its index, or the index at which
 /// to insert it.

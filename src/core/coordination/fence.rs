@@ -12,7 +12,8 @@ use crate::id::id;
 id!(
     /// The number of one acquisition. Each later holder of a lock has a higher one. It is the revision that created the
     /// holder's key, which `etcdctl lock` passes as `ETCD_LOCK_REV`.
-    FencingToken(u64), ""
+    FencingToken(u64),
+    ""
 );
 
 /// The highest token that a resource has accepted. Use one fence for each lock.

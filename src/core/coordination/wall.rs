@@ -42,7 +42,7 @@ const FORMAT: u8 = 1;
 /// Encodes `record`, preceded by the `FORMAT` byte.
 pub(super) fn encode(record: &impl Serialize) -> Vec<u8> {
     // This cannot fail, because our records contain only numbers and strings.
-    postcard::to_allocvec(&(FORMAT, record)).unwrap_or_default()
+    postcard::to_vec(&(FORMAT, record)).unwrap_or_default()
 }
 
 /// The record in `bytes`. `None` if they have another format or type.

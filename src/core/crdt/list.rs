@@ -203,7 +203,6 @@ impl<T> List<T> {
     }
 
     /// The values, in order.
-    #[must_use]
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &T> {
         self.range(..)
     }

@@ -25,7 +25,7 @@ dot_store! {
 impl<V> MvRegister<V> {
     /// The values of the last writes: none before the first write, and several after concurrent ones.
     pub fn values(&self) -> impl ExactSizeIterator<Item = &V> {
-        self.0.known.values().collect::<SmallVec<[&V; 4]>>().into_iter()
+        self.0.known.values().collect::<SmallVec<&V, 4>>().into_iter()
     }
 }
 

@@ -71,7 +71,7 @@ impl<S: DotStore + Serialize + DeserializeOwned> Crdt<S> {
         for (events, history) in self.journal.0.latest() {
             let step =
                 (events.clone(), History { form: Derived(history.best_form::<S>()), ..history.clone() });
-            let bytes = postcard::to_extend(&step, Vec::new()).ok();
+            let bytes = postcard::to_vec(&step).ok();
             let Some(rest) = bytes.and_then(|bytes| room.checked_sub(bytes.len())) else { break };
             room = rest;
             steps.push(step);

@@ -49,7 +49,7 @@ impl History {
     /// Most dots of a list are close together, so we group them into bit sets of 64, and sort and check those
     /// instead of single dots.
     fn check_dots(&self, dots: &[Dot]) -> Checked {
-        let mut blocks: SmallVec<[(Dot, Bits); 4]> = SmallVec::new();
+        let mut blocks: SmallVec<(Dot, Bits), 4> = SmallVec::new();
         for neighbours in dots.chunk_by(|a, b| locate(*a).0 == locate(*b).0) {
             let offsets =
                 neighbours.iter().fold(Bits::NONE, |offsets, dot| offsets.with(locate(*dot).1, true));

@@ -20,7 +20,7 @@ const NEAR: usize = 6;
 #[derive(Clone, Debug)]
 pub(super) struct SortedMap<K, V> {
     /// Sorted, and none of them empty.
-    leaves: SmallVec<[Leaf<K, V>; 1]>,
+    leaves: SmallVec<Leaf<K, V>, 1>,
     /// `bounds[i]` separates two leaves: it is greater than every key in leaf `i`, and at most the first key
     /// in leaf `i + 1`.
     bounds: Vec<K>,
@@ -31,10 +31,10 @@ pub(super) struct SortedMap<K, V> {
 #[derive(Clone, Debug)]
 struct Leaf<K, V> {
     /// Ascending.
-    keys: SmallVec<[K; 1]>,
+    keys: SmallVec<K, 1>,
     /// `places[i]` is the index in `values` of the value for `keys[i]`.
-    places: SmallVec<[u8; 16]>,
-    values: SmallVec<[V; 1]>,
+    places: SmallVec<u8, 16>,
+    values: SmallVec<V, 1>,
 }
 
 /// The leaf and the index at which an entry is, or at which a missing key would be inserted.
@@ -47,8 +47,8 @@ pub(super) struct Position {
 impl<K, V> Leaf<K, V> {
     #[inline]
     fn one(key: K, value: V) -> Self {
-        let places = SmallVec::from_slice(&[0]);
-        Self { keys: SmallVec::from_buf([key]), places, values: SmallVec::from_buf([value]) }
+        let places = SmallVec::from([0]);
+        Self { keys: SmallVec::from([key]), places, values: SmallVec::from([value]) }
     }
 
     fn with_capacity(entries: usize) -> Self {
@@ -125,7 +125,7 @@ impl<K, V> SortedMap<K, V> {
     /// A map with one entry.
     #[inline]
     pub(super) fn one(key: K, value: V) -> Self {
-        Self { leaves: SmallVec::from_buf([Leaf::one(key, value)]), bounds: Vec::new() }
+        Self { leaves: SmallVec::from([Leaf::one(key, value)]), bounds: Vec::new() }
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -108,7 +108,7 @@ impl<T> Hash for Derived<T> {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Entries<V> {
     /// Sorted by dot.
-    pub(super) entries: SmallVec<[(Dot, V); 1]>,
+    pub(super) entries: SmallVec<(Dot, V), 1>,
 }
 
 impl<V> Default for Entries<V> {
@@ -178,7 +178,7 @@ impl<V> Entries<V> {
         } else {
             self.insert(entry.clone());
         }
-        Ok(Self { entries: SmallVec::from_buf([entry]) })
+        Ok(Self { entries: SmallVec::from([entry]) })
     }
 
     /// Supersedes all entries.

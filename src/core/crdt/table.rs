@@ -16,7 +16,7 @@ use super::sorted::{Position, SortedMap};
 use super::{Change, Join};
 use crate::clock::{CausalContext, Dot};
 
-pub(super) type Dots = SmallVec<[Dot; 1]>;
+pub(super) type Dots = SmallVec<Dot, 1>;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Table<V> {
@@ -28,13 +28,13 @@ pub(super) struct Table<V> {
 struct Block<V> {
     offsets: Bits,
     /// One value for each member of `offsets`, in ascending order.
-    values: SmallVec<[V; 1]>,
+    values: SmallVec<V, 1>,
 }
 
 impl<V> Block<V> {
     #[inline]
     fn one(offset: u32, value: V) -> Self {
-        Self { offsets: Bits::NONE.with(offset, true), values: SmallVec::from_buf([value]) }
+        Self { offsets: Bits::NONE.with(offset, true), values: SmallVec::from([value]) }
     }
 
     #[inline]

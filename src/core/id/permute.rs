@@ -10,7 +10,7 @@ use core::convert::Infallible;
 use core::mem::take;
 use core::time::Duration;
 
-use smallvec::{Array, SmallVec};
+use smallvec::SmallVec;
 
 use super::{CellId, ClusterId, GroupId, LogId, NodeId, RequestId, no_nodes_inside};
 use crate::machine::{Never, Release};
@@ -191,7 +191,7 @@ impl<T: Permute> Permute for VecDeque<T> {
     }
 }
 
-impl<A: Array<Item: Permute>> Permute for SmallVec<A> {
+impl<T: Permute, const N: usize> Permute for SmallVec<T, N> {
     fn permute(&mut self, by: &Permutation<'_>) {
         self.iter_mut().for_each(|item| item.permute(by));
     }

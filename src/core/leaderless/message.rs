@@ -8,7 +8,8 @@ use crate::id::{NodeId, id};
 
 id!(
     /// The random id of a store. A node whose disk was emptied has another one.
-    StoreId(u64), "store-"
+    StoreId(u64),
+    "store-"
 );
 
 /// Names an operation. A node never uses an id twice, not after a crash and not on a new disk.

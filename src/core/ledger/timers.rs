@@ -29,7 +29,7 @@ pub struct Timers<T>(TimerSet<T>);
 #[derive(Clone)]
 enum TimerSet<T> {
     /// Invariant: sorted by name, without duplicates.
-    List(SmallVec<[(T, Time); INLINE]>),
+    List(SmallVec<(T, Time), INLINE>),
     Tree(TimerTree<T>),
 }
 

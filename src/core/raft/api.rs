@@ -12,7 +12,7 @@ use crate::Run;
 use crate::id::{NodeId, RequestId};
 
 /// The commands of one proposal. A single command needs no allocation.
-pub type Commands<C> = SmallVec<[C; 1]>;
+pub type Commands<C> = SmallVec<C, 1>;
 
 /// The timers of a Raft node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

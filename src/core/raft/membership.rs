@@ -245,7 +245,7 @@ impl Membership {
     /// The highest index that a quorum has reached. `reached` gives the index of the member at a slot.
     pub(super) fn reached_by_quorum(&self, reached: impl Fn(usize) -> Index) -> Index {
         let by_majority = |voters: SlotSet| {
-            let mut all: SmallVec<[Index; 8]> = voters.iter().map(&reached).collect();
+            let mut all: SmallVec<Index, 8> = voters.iter().map(&reached).collect();
             all.sort_unstable();
             let at = all.len().checked_sub(majority(all.len()));
             at.and_then(|at| all.get(at)).copied().unwrap_or_default()

@@ -37,7 +37,8 @@ use crate::quorum::SlotSet;
 
 id!(
     /// The id of one node's store: the durable state from its creation to its loss. Drawn at random.
-    StoreId(u64), "store-"
+    StoreId(u64),
+    "store-"
 );
 
 /// The store ids of the voters, as recorded by one of them.

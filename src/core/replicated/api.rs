@@ -13,7 +13,8 @@ use crate::retryable::Retryable;
 
 id!(
     /// A client session: the index of the entry that opened it, plus the cluster's [id offset](super::ActiveLevel::id_offset).
-    SessionId(u64), "session-"
+    SessionId(u64),
+    "session-"
 );
 no_nodes_inside!(SessionId, CommandNumber, Halt);
 

@@ -70,7 +70,7 @@ pub const fn encoding_at(wanted: Encoding, level: u32) -> Encoding {
 
 /// The size of `value`, measured without a copy where possible. `u32::MAX` if it cannot be encoded.
 pub(super) fn measure<T: Data>(encoding: Encoding, value: &T) -> u32 {
-    let size = postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).ok();
+    let size = postcard::serialized_size(value).ok();
     let size = size.or_else(|| Some(encoding.encode(value).ok()?.len()));
     size.and_then(|size| u32::try_from(size).ok()).unwrap_or(u32::MAX)
 }

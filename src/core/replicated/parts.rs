@@ -148,14 +148,15 @@ fn encode_session<R: Retainable>(
     if responses.is_empty() {
         return Ok(bytes);
     }
-    let append =
-        |bytes, number: u64| postcard::to_extend(&number, bytes).map_err(|_| EncodeError::Unsupported);
+    let append = |bytes: &mut Vec<u8>, number: u64| {
+        postcard::to_extend(&number, bytes).map_err(|_| EncodeError::Unsupported)
+    };
     // The last byte is the length of the empty map.
     bytes.pop();
-    bytes = append(bytes, responses.len() as u64)?;
+    append(&mut bytes, responses.len() as u64)?;
     for (number, response) in responses {
         let response = response.encode(Encoding::Postcard).ok_or(EncodeError::Unreadable)?;
-        bytes = append(bytes, *number)?;
+        append(&mut bytes, *number)?;
         bytes.extend(response.0.iter().skip(size_of_val(&wire::VERSION)));
     }
     Ok(bytes)

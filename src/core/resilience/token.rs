@@ -7,7 +7,8 @@ use crate::id::{id, no_nodes_inside};
 id!(
     /// The period between two transitions of a breaker. Every transition begins a new generation and
     /// thereby ends every outstanding token. In a bulkhead or a policy, each use of a slot is a generation.
-    Generation(u64), "generation "
+    Generation(u64),
+    "generation "
 );
 
 impl Generation {

@@ -9,7 +9,8 @@ use crate::time::Time;
 
 id!(
     /// One run of a node, from a start to the next crash: its epoch. Ids of runs differ, but have no order in time.
-    RunId(u64), "run-"
+    RunId(u64),
+    "run-"
 );
 
 /// The correlation id of a call. Together with the caller's [`NodeId`] it is unique, also across restarts.

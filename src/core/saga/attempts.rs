@@ -2,7 +2,7 @@
 //! retry, to compensation or to a stuck step. Orchestrators and the participants of a choreography share this
 //! code.
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::{Action, Kind, MAX_STEPS, OnUnknownOutcome, Step, StepId, StepSet};
 use crate::time::Delay;
@@ -11,13 +11,13 @@ use crate::time::Delay;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(transparent))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
-pub struct PerStep<T>(SmallVec<[T; 16]>);
+pub struct PerStep<T>(SmallVec<T, 16>);
 
 impl<T: Copy + Default> PerStep<T> {
     /// The default value for each of `steps` steps.
     #[must_use]
     pub fn new(steps: usize) -> Self {
-        Self(smallvec![T::default(); steps])
+        Self(core::iter::repeat_n(T::default(), steps).collect())
     }
 
     pub(crate) fn len(&self) -> usize {

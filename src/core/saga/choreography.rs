@@ -254,7 +254,6 @@ impl<D: Payload> Participant<D> {
     }
 
     /// The retained sagas, ended ones included, with their durable state.
-    #[must_use]
     pub fn sagas(&self) -> impl ExactSizeIterator<Item = (GlobalSagaId, &SagaState<D>)> {
         self.sagas.iter().map(|(name, saga)| (*name, &saga.state))
     }

@@ -263,7 +263,6 @@ impl<D> Service<D> {
     }
 
     /// The retained keys and their stages.
-    #[must_use]
     pub fn keys(&self) -> impl ExactSizeIterator<Item = (IdempotencyKey, Stage)> {
         self.keys.iter().map(|(key, known)| (*key, known.stage))
     }

@@ -131,7 +131,8 @@ use lanes::Lanes;
 
 id!(
     /// A wall-clock time, in nanoseconds since 1970. Unlike [`Time`](crate::time::Time), it has a meaning after a restart.
-    WallTime(u64), "ns-"
+    WallTime(u64),
+    "ns-"
 );
 
 impl WallTime {
@@ -285,7 +286,6 @@ impl Engine {
     }
 
     /// The sagas outside the archive, for checks and tests. This state is ahead of the disk: answer clients only from notices.
-    #[must_use]
     pub fn sagas(&self) -> impl ExactSizeIterator<Item = &Workflow> {
         self.sagas.values().map(|saga| &*saga.state)
     }

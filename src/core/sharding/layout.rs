@@ -16,11 +16,13 @@ pub const MAP: GroupId = GroupId(0);
 
 id!(
     /// A version of the layout. Every change raises it.
-    Epoch(u64), "epoch-"
+    Epoch(u64),
+    "epoch-"
 );
 id!(
     /// A move of a shard. A later move has a higher id.
-    MoveId(u64), "move-"
+    MoveId(u64),
+    "move-"
 );
 
 /// A node, as the layout describes it.

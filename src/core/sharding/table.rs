@@ -41,7 +41,7 @@ impl<V> Weighed<V> {
 }
 
 fn bytes_of<V: Data>(key: &Key, value: &V) -> u64 {
-    let size = postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).ok();
+    let size = postcard::serialized_size(value).ok();
     // Postcard cannot encode every type, for example one with `serde(flatten)`. Fall back to the size in
     // CBOR.
     #[cfg(feature = "cbor")]

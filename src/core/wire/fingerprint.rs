@@ -7,8 +7,8 @@
 //! hash ignores the order within sequences and maps, which no decoder gets wrong.
 
 use alloc::boxed::Box;
+use core::fmt::Error;
 
-use postcard::Error;
 use serde::ser::{self, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed as hash;
 

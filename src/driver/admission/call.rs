@@ -477,7 +477,7 @@ impl Running {
 
 /// The attempts of a call that are in flight. The future comes first in the tuple, so it is dropped before
 /// its permit. The concurrency limit therefore holds even while a call is being cancelled.
-type InFlight<F> = SmallVec<[(Pin<Box<F>>, Running); 2]>;
+type InFlight<F> = SmallVec<(Pin<Box<F>>, Running), 2>;
 
 /// Polls the attempts, and removes the first one that has a result.
 fn take_ended<F: Future>(in_flight: &mut InFlight<F>, cx: &mut Context<'_>) -> Option<(F::Output, Running)> {

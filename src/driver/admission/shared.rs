@@ -465,8 +465,8 @@ impl Drop for Permit {
 struct Step<'a> {
     now: Time,
     callers: &'a mut Callers,
-    notices: &'a mut SmallVec<[Notice; 4]>,
-    wakers: &'a mut SmallVec<[Waker; 2]>,
+    notices: &'a mut SmallVec<Notice, 4>,
+    wakers: &'a mut SmallVec<Waker, 2>,
 }
 
 impl Context<Policy> for Step<'_> {

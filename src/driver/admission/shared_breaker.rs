@@ -83,7 +83,7 @@ struct Locked {
     room: u64,
 }
 
-type Changes = SmallVec<[Change; 2]>;
+type Changes = SmallVec<Change, 2>;
 
 /// The guard of one call through a [`SharedBreaker`]. If it is dropped without [`finish`](Self::finish), the call has
 /// failed, unless it has [its own timeout](Self::allow).

@@ -168,6 +168,7 @@ impl JobRun {
     }
 
     /// The job's lock. Pass its token to the resource, and stop the work once it is lost.
+    #[must_use]
     pub const fn guard(&self) -> &LockGuard {
         &self.guard
     }

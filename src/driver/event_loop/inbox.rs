@@ -19,7 +19,7 @@ use crate::machine::{Machine, RecordOf};
 
 /// Requests to visit a machine, which a task collects so that it can wake the loop once with
 /// [`LoopHandle::call`].
-pub(in crate::driver) type Calls = SmallVec<[Call; 2]>;
+pub(in crate::driver) type Calls = SmallVec<Call, 2>;
 
 /// Selects urgent messages that need not wake the event loop. They stay in the inbox until its next visit.
 pub(in crate::driver) type Patience<M> = Option<fn(&M) -> bool>;

@@ -21,7 +21,7 @@ pub(in crate::driver) struct Monitor<T>(Mutex<State<T>>);
 struct State<T> {
     value: T,
     /// The id and waker of each waiting task, sorted by id.
-    waiters: SmallVec<[(u64, Waker); 1]>,
+    waiters: SmallVec<(u64, Waker), 1>,
     last_waiter: u64,
 }
 

@@ -108,7 +108,7 @@ fn a_durable_low_watermark_replaces_old_tombstones() {
         bench.deliver_to(n(2), C, prepare(number, 9));
         let decision =
             Message::Decision { tx: tx(number), mode: Mode::PresumedAbort, outcome: Outcome::Commit };
-        bench.deliver_to(n(2), C, decision.clone());
+        bench.deliver_to(n(2), C, decision);
         assert!(bench.participant(n(2)).transactions().count() <= 4);
     }
     bench.restart(n(2));

@@ -178,7 +178,7 @@ fn paxos_commit(load: Load) -> Vec<u64> {
 fn assert_commits(load: Load, second: usize, least: u64) {
     for protocol in [two_phase_commit, try_confirm_cancel, paxos_commit] {
         let commits = protocol(load);
-        for period in commits[second..].chunks_exact(10) {
+        for period in commits[second..].as_chunks::<10>().0 {
             assert!(period.iter().sum::<u64>() >= least, "{commits:?}");
         }
     }

@@ -107,7 +107,7 @@ fn a_state_of_modified_bytes_is_valid_or_refused() {
     let run = runner(4_000).run(&vec(any::<u8>(), 256..4096), |bytes| {
         let mut u = Unstructured::new(&bytes);
         let Ok(node) = u.arbitrary::<Node>() else { return Ok(()) };
-        let mut written = postcard::to_allocvec(&node).unwrap();
+        let mut written = postcard::to_vec(&node).unwrap();
         assert!(postcard::from_bytes::<Node>(&written).unwrap() == node);
         for _ in 0..u.int_in_range(1..=4).unwrap_or(1) {
             let at = u.choose_index(written.len()).unwrap_or(0);

@@ -27,7 +27,7 @@ fn a_backoff_that_is_off_stays_off() {
     assert_eq!(toml::from_str("failed = false"), Ok(config));
     assert_eq!(toml::from_str(&toml::to_string(&config).unwrap()), Ok(config));
     assert_eq!(serde_json::from_str(r#"{"failed": null}"#).ok(), Some(config));
-    assert_eq!(postcard::from_bytes(&postcard::to_allocvec(&config).unwrap()), Ok(config));
+    assert_eq!(postcard::from_bytes(&postcard::to_vec(&config).unwrap()), Ok(config));
     assert!(toml::from_str::<retry::Config>("failed = true").is_err());
 }
 
@@ -106,8 +106,8 @@ fn every_duration_can_be_text() {
     // A binary encoding has seconds and nanoseconds, and the two numbers of a quota.
     let bytes = [0, 0, 0, 0xC0, 0x8D, 0xB7, 1, 0, 0x80, 0x92, 0xF4, 1, 0x80, 0xAD, 0xE2, 4, 5];
     let pair = (Backoff::full_jitter(ms(3), ms(4)), quota(10, 5));
-    assert_eq!((postcard::from_bytes(&bytes), postcard::to_allocvec(&pair)), (Ok(pair), Ok(bytes.to_vec())));
-    assert_eq!(postcard::from_bytes(&postcard::to_allocvec(&policy).unwrap()), Ok(policy));
+    assert_eq!((postcard::from_bytes(&bytes), postcard::to_vec(&pair)), (Ok(pair), Ok(bytes.to_vec())));
+    assert_eq!(postcard::from_bytes(&postcard::to_vec(&policy).unwrap()), Ok(policy));
 }
 
 #[test]

@@ -53,7 +53,7 @@ fn a_stored_round_that_is_decided_decodes_and_closes() {
     ];
     let mut breaker: Breaker = postcard::from_bytes(&stored).unwrap();
     assert_eq!((breaker.state(), breaker.calls()), (State::HalfOpen, 9));
-    assert_eq!(postcard::to_allocvec(&breaker).unwrap(), stored);
+    assert_eq!(postcard::to_vec(&breaker).unwrap(), stored);
     assert_eq!(call(&mut breaker, Outcome::Failed, None, Time::ZERO.after(MINUTE)), Some(Change::Closed));
 }
 

@@ -105,7 +105,7 @@ fn duplicate_late_and_reordered_answers_change_nothing() {
                     }
                     break;
                 };
-                seen.push(message.clone());
+                seen.push(message);
                 let rest = std::mem::take(&mut bench.network);
                 for again in seen.iter().rev() {
                     bench.network.push_back(again.clone());

@@ -78,15 +78,15 @@ fn a_lost_permit_expires_behind_a_longer_lease() {
 fn extensions_and_pauses_change_no_serialised_byte() {
     let mut breaker = Breaker::new(breaker::Config::default()).unwrap();
     let token = breaker.acquire(Time::ZERO, |_| 0).unwrap();
-    let before = postcard::to_allocvec(&breaker);
+    let before = postcard::to_vec(&breaker);
     breaker.extend_lease(&token, Duration::MAX);
-    assert_eq!(postcard::to_allocvec(&breaker), before);
+    assert_eq!(postcard::to_vec(&breaker), before);
 
     let mut policy = policy::Policy::new(policy::Config::default()).unwrap();
-    let before = postcard::to_allocvec(&policy);
+    let before = postcard::to_vec(&policy);
     policy.set_max_pause(SECOND, Time::ZERO);
     policy.pause(SECOND, Time::ZERO);
-    assert_eq!(postcard::to_allocvec(&policy), before);
+    assert_eq!(postcard::to_vec(&policy), before);
 }
 
 #[test]

@@ -37,7 +37,7 @@ fn start(engine: &mut Engine, name: &str, count: usize, input_bytes: usize) -> u
         engine.step(Input::Request(Request { now: WallTime(0), command }), &mut recorder);
         for effect in recorder.effects {
             match effect {
-                Effect::Persist(record) => bytes += postcard::to_allocvec(&record).unwrap().len(),
+                Effect::Persist(record) => bytes += postcard::to_vec(&record).unwrap().len(),
                 Effect::Notify { notice: Notice::Call(call), .. } => {
                     commands.push(call.answer(Returned::Done([].into())));
                 }

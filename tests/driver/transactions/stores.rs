@@ -20,8 +20,7 @@ const fn identity(node: u64) -> Identity {
 #[test]
 fn the_stores_of_plain_machines_are_resumed() {
     let dir = tempfile::tempdir().unwrap();
-    let (mode, outcome, nodes) =
-        (Mode::PresumedAbort, Outcome::Commit, commit::Nodes::from_elem(NodeId(2), 1));
+    let (mode, outcome, nodes) = (Mode::PresumedAbort, Outcome::Commit, commit::Nodes::from([NodeId(2)]));
     let records = [
         Record::Put { cell: IDENTITY, value: coordinator::Cell::Identity(identity(1)) },
         Record::Put { cell: coordinator::RESERVED, value: coordinator::Cell::Reserved { upto: 1_024 } },

@@ -36,7 +36,6 @@ impl<'a, O> Visible<'a, O> {
     }
 
     /// All changes, in the order of the history.
-    #[must_use]
     pub fn all(&self) -> impl DoubleEndedIterator<Item = &Change<'a, O>> {
         self.changes.iter()
     }

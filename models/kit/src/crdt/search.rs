@@ -152,8 +152,7 @@ const FROM_BYTES: Bounds = Bounds { replicas: 4, changes: 7 };
 pub fn from_bytes<R: Replicated>(subject: &R, bytes: &[u8]) -> Result<Explored, Violation> {
     let tested = &Tested::default();
     let (ops, mut history) = (subject.ops(), History::new(subject, tested));
-    for choice in bytes.chunks_exact(3).take(FROM_BYTES.changes) {
-        let [replica, past, op] = choice else { break };
+    for [replica, past, op] in bytes.as_chunks().0.iter().take(FROM_BYTES.changes) {
         let replica = u64::from(*replica) % FROM_BYTES.replicas;
         let past = Set::from(*past) & ((1 << history.changes.len()) - 1);
         let past = history.closure(past | history.own(replica));

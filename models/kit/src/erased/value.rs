@@ -33,7 +33,7 @@ pub(crate) trait Content: Any + fmt::Debug + Send + Sync {
     fn is_same_variant(&self, other: &AnyValue) -> bool;
     fn to_json(&self) -> serde_json::Result<Box<RawValue>>;
     /// Appends the postcard encoding of this value to `bytes`.
-    fn append_postcard(&self, bytes: Vec<u8>) -> postcard::Result<Vec<u8>>;
+    fn append_postcard(&self, bytes: &mut Vec<u8>);
 }
 
 impl<T: Any + Eq + fmt::Debug + Serialize + Send + Sync> Content for T {
@@ -49,8 +49,10 @@ impl<T: Any + Eq + fmt::Debug + Serialize + Send + Sync> Content for T {
         serde_json::value::to_raw_value(self)
     }
 
-    fn append_postcard(&self, bytes: Vec<u8>) -> postcard::Result<Vec<u8>> {
-        postcard::to_extend(self, bytes)
+    fn append_postcard(&self, bytes: &mut Vec<u8>) {
+        // Postcard cannot encode some types, such as sequences of unknown length. We then append only a prefix of
+        // the value, which is still deterministic.
+        let _ = postcard::to_extend(self, bytes);
     }
 }
 
@@ -164,7 +166,7 @@ impl<M, T, R> Action<M, T, R> {
         let envelope = |it: &Envelope<M>| -> Result<_, E> {
             Ok(Envelope { from: it.from, to: it.to, message: message(&it.message)? })
         };
-        let script = Script::from_slice(self.choices());
+        let script = Script::from(self.choices());
         Ok(match self {
             Self::Deliver(sent, _) => Action::Deliver(envelope(sent)?, script),
             Self::Duplicate(sent, _) => Action::Duplicate(envelope(sent)?, script),

@@ -95,7 +95,7 @@ pub(super) const OPEN_MAX: usize = 1 << 26;
 
 /// A bit set of open operations. Each operation holds one bit position, its *slot*, from its call to its
 /// return. The slot is then reused.
-type Slots = SmallVec<[u64; 2]>;
+type Slots = SmallVec<u64, 2>;
 
 /// The tasks, prepared for the search.
 struct Plan<'a, O, R> {
@@ -234,7 +234,7 @@ fn open_operations<O, R>(returns: &mut [PreparedTask<'_, O, R>]) -> Option<(Vec<
 
 /// How many operations of unknown outcome have taken effect, as pairs of an index in `Plan::kinds` and a
 /// nonzero count, sorted by index.
-type Used = SmallVec<[(u32, u32); 2]>;
+type Used = SmallVec<(u32, u32), 2>;
 
 /// A node of the search: how far a candidate order has got, and the object's state at that point.
 #[derive(Clone)]
@@ -267,7 +267,7 @@ struct Search<'s, 'a, S: Sequential> {
     foresight: &'s dyn SearchHints<'a, S>,
     /// The configurations tried so far. For each, we keep the minimal `Used` counts with which it was
     /// reached, because reaching it with more operations used up cannot lead anywhere new.
-    visited: Map<VisitedKey<S::State>, SmallVec<[Used; 1]>>,
+    visited: Map<VisitedKey<S::State>, SmallVec<Used, 1>>,
 }
 
 /// A configuration with several successors, and the next one to try.
@@ -284,7 +284,7 @@ impl<S: Sequential> Search<'_, '_, S> {
         let start = Configuration {
             at: 0,
             state: self.spec.initial(),
-            done: SmallVec::from_elem(0, words),
+            done: std::iter::repeat_n(0, words).collect(),
             used: Used::new(),
             unneeded: None,
         };

@@ -46,7 +46,7 @@ impl<S: Spec> Node<S> {
 }
 
 /// The timers that a step set, with the range of each delay, in order.
-pub(crate) type TimersSet<T> = SmallVec<[(T, Delay); 1]>;
+pub(crate) type TimersSet<T> = SmallVec<(T, Delay), 1>;
 
 /// What the checker needs to know about a step, apart from the effects in the ledger.
 pub(crate) struct StepOutcome<T> {

@@ -130,10 +130,6 @@ impl Digest {
     }
 
     fn value(&mut self, value: &AnyValue) {
-        let bytes = std::mem::take(&mut self.bytes);
-        // Postcard cannot encode some types, such as sequences of unknown length. It then consumes the
-        // buffer, so the hash omits this value and the bytes of the event before it. That is still
-        // deterministic.
-        self.bytes = value.append_postcard(bytes).unwrap_or_default();
+        value.append_postcard(&mut self.bytes);
     }
 }

@@ -271,7 +271,7 @@ impl<S: Simulated> AnySimulated for Rules<S> {
         let mut typed = action.typed::<S>();
         self.fill_in_choices(world.typed(), &mut typed, draw);
         if let Some(script) = action.script_mut() {
-            *script = Script::from_slice(typed.choices());
+            *script = Script::from(typed.choices());
         }
     }
 
@@ -288,7 +288,7 @@ impl<S: Simulated> AnySimulated for Rules<S> {
         if let Action::Request(node, request, _) = &action {
             effects.asked = self.spec().request_number(request).map(|number| (*node, number));
         }
-        let mut outputs = SmallVec::<[_; 4]>::new();
+        let mut outputs = SmallVec::<_, 4>::new();
         if let Some(transition) = &transition {
             effects.node = action.node();
             effects.add_transition(self.spec(), transition);

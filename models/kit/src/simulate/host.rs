@@ -39,7 +39,7 @@ pub(super) struct Host<T> {
     pub(super) reading_until: u64,
     /// For each timer, the number of its most recent setting. Queue entries of earlier settings cannot be
     /// removed, so we recognise them by their old number and ignore them.
-    timers: SmallVec<[(T, u64); 2]>,
+    timers: SmallVec<(T, u64), 2>,
     /// The number of the most recent setting of any timer. Each setting gets the next number.
     last_expiry: u64,
 }

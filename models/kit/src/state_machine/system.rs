@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate::time::Time;
 use serde::{Deserialize, Serialize};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::erased::{Erased, Ignored};
 use super::log::{Checked, Log};
@@ -91,7 +91,7 @@ pub(super) struct System {
     /// states compare equal.
     calls: Vec<Call>,
     /// In ticks: the service's clock, then those of the clients.
-    clocks: SmallVec<[u32; 4]>,
+    clocks: SmallVec<u32, 4>,
     /// How many of the service's clock ticks have already been added to log time by `Move::Advance`.
     counted: u32,
     left: Faults,
@@ -105,7 +105,7 @@ impl System {
             model: definition.model.clone(),
             log,
             calls: Vec::new(),
-            clocks: smallvec![0; definition.scope.clients + 1],
+            clocks: std::iter::repeat_n(0, definition.scope.clients + 1).collect(),
             counted: 0,
             left: definition.scope.faults,
             violated: checked.err(),

@@ -9,7 +9,7 @@ use crate::node::{CrashCut, InboxPick};
 use crate::spec::{MessageOf, RequestOf, TimerOf};
 
 /// The results of the choices in one step.
-pub type Script = SmallVec<[u32; 2]>;
+pub type Script = SmallVec<u32, 2>;
 
 /// An action: something that can happen next in a world.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

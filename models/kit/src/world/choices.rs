@@ -98,7 +98,7 @@ fn all_scripts(scripts_max: u32, ranges_of: &dyn Fn(&[u32]) -> Vec<u32>) -> Vec<
         script.truncate(at + 1);
         script[at] += 1;
     }
-    vec![Script::from_slice(&TOO_WIDE)]
+    vec![Script::from(&TOO_WIDE[..])]
 }
 
 /// Returns a pseudo-random `draw` function for choices, seeded with the hash of `seed`.

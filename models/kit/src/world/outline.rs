@@ -62,7 +62,7 @@ impl Hash for WithoutFaults<'_> {
 impl<S: Spec> World<S> {
     /// Calls `read` with the outline of this world.
     pub(super) fn with_outline<T>(&self, read: impl FnOnce(&Outline<'_>) -> T) -> T {
-        let messages: SmallVec<[u64; 16]> =
+        let messages: SmallVec<u64, 16> =
             self.network.messages().iter().map(|flying| flying.fingerprint_with_origin()).collect();
         read(&Outline {
             nodes: &self.node_fingerprints(),
@@ -93,7 +93,7 @@ impl<S: Spec> World<S> {
         }
     }
 
-    pub(super) fn node_fingerprints(&self) -> SmallVec<[u64; 8]> {
+    pub(super) fn node_fingerprints(&self) -> SmallVec<u64, 8> {
         self.nodes.iter().map(|node| node.fingerprint()).collect()
     }
 }

@@ -22,7 +22,7 @@ use crate::spec::{LAST_WITHOUT_TRANSITION_CHECK, MessageOf, Spec};
 pub(crate) type IsKnown<'a> = &'a dyn Fn(&Outline<'_>) -> bool;
 
 /// The messages of a successor, in the order of an unordered `Network`.
-type Messages<'w, S> = SmallVec<[&'w InFlight<MessageOf<S>>; 16]>;
+type Messages<'w, S> = SmallVec<&'w InFlight<MessageOf<S>>, 16>;
 
 impl<S: Spec> Rules<S> {
     /// For each of `actions`, whether it leads to a world that `is_known`. Empty if these rules allow no previews.
@@ -31,7 +31,7 @@ impl<S: Spec> Rules<S> {
         world: &World<S>,
         actions: &[ActionOf<S>],
         is_known: IsKnown<'_>,
-    ) -> SmallVec<[bool; 32]> {
+    ) -> SmallVec<bool, 32> {
         // Symmetry renames most successors, late losses leave some out, and `check_transition` must see every one.
         if self.symmetric
             || self.late_losses
@@ -121,6 +121,6 @@ impl<S: Spec> Rules<S> {
     }
 }
 
-fn fingerprints<S: Spec>(messages: &Messages<'_, S>) -> SmallVec<[u64; 16]> {
+fn fingerprints<S: Spec>(messages: &Messages<'_, S>) -> SmallVec<u64, 16> {
     messages.iter().map(|flying| flying.fingerprint_with_origin()).collect()
 }

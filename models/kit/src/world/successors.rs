@@ -76,7 +76,7 @@ use crate::spec::{MessageOf, Spec};
 const ACTIONS_EXPECTED: usize = 16;
 
 /// The messages that are lost to make room for others.
-pub type Lost<M> = SmallVec<[Envelope<M>; 1]>;
+pub type Lost<M> = SmallVec<Envelope<M>, 1>;
 
 /// An action that can happen next, with the resulting world.
 pub struct Successor<S: Spec> {
@@ -281,7 +281,7 @@ fn droppable_messages<S: Spec>(
     action: &ActionOf<S>,
     after: &World<S>,
     merged: &[Sent<S>],
-) -> SmallVec<[Sent<S>; 4]> {
+) -> SmallVec<Sent<S>, 4> {
     let mut arrives = match action.step() {
         Action::Deliver(envelope, _) | Action::Duplicate(envelope, _) => Some(envelope),
         _ => None,
@@ -298,7 +298,7 @@ fn droppable_messages<S: Spec>(
 fn for_each_combination<T: Clone>(
     all: &[T],
     so_many: usize,
-    chosen: &mut SmallVec<[T; 4]>,
+    chosen: &mut SmallVec<T, 4>,
     visit: &mut impl FnMut(&[T]),
 ) {
     if so_many == 0 {

@@ -36,10 +36,10 @@ const RECOVERY_REPETITIONS: usize = 4;
 /// transitions occur twice, and large caches would only keep old states in memory.
 const SINGLE_NODE_CAPACITY: usize = 256;
 
-pub(super) type Outputs<S> = SmallVec<[OutputOf<<S as Spec>::Machine>; 2]>;
-pub(super) type Records<S> = SmallVec<[RecordOf<<S as Spec>::Machine>; 1]>;
+pub(super) type Outputs<S> = SmallVec<OutputOf<<S as Spec>::Machine>, 2>;
+pub(super) type Records<S> = SmallVec<RecordOf<<S as Spec>::Machine>, 1>;
 pub(crate) type Sent<S> = Arc<InFlight<MessageOf<S>>>;
-type Sends<S> = SmallVec<[Sent<S>; 2]>;
+type Sends<S> = SmallVec<Sent<S>, 2>;
 
 /// A shared result, or why the action was refused.
 type Outcome<T> = Result<Arc<T>, Refused>;
@@ -156,7 +156,7 @@ pub(crate) struct Transition<S: Spec> {
 
 /// The part of a transition that does not depend on the history.
 pub(super) struct CachedStep<S: Spec> {
-    pub(super) phases: SmallVec<[Phase<S>; 1]>,
+    pub(super) phases: SmallVec<Phase<S>, 1>,
     pub(super) sends: Sends<S>,
     /// The coverage counters to increment each time this step is taken.
     pub(super) counter_ids: CounterIds,

@@ -222,6 +222,6 @@ fn run_deduplicator(run: &mut Run) {
 
 /// Only a forwarder constructs an attempt, so this one is decoded.
 fn new_attempt(run: u64, number: u64, term: Term) -> Attempt {
-    let bytes = postcard::to_extend(&(run, number, term), Vec::new()).expect("it encodes");
+    let bytes = postcard::to_vec(&(run, number, term)).expect("it encodes");
     postcard::from_bytes(&bytes).expect("it decodes")
 }

@@ -184,7 +184,7 @@ impl Pure {
                 }
             }
             83 => {
-                *breaker = postcard::from_bytes(&postcard::to_allocvec(&*breaker).unwrap()).unwrap();
+                *breaker = postcard::from_bytes(&postcard::to_vec(&*breaker).unwrap()).unwrap();
                 model.reload();
             }
             84..86 => self.now = now.saturating_sub(tick * dice.roll(1..=5)),

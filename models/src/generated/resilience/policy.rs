@@ -128,7 +128,7 @@ impl Pure {
                 model.limit = limit.clamp(1, max_calls);
             }
             3 if dice.one_in(8) => {
-                *policy = postcard::from_bytes(&postcard::to_allocvec(&*policy).unwrap()).unwrap();
+                *policy = postcard::from_bytes(&postcard::to_vec(&*policy).unwrap()).unwrap();
                 // A serialised policy omits its pause, and its limits for pauses and for running calls.
                 model.set_max_pause(Duration::ZERO);
                 model.limit = max_calls;

@@ -23,7 +23,7 @@ pub fn parts(bytes: &[u8]) -> Outcome {
 
 fn split(bytes: &[u8]) -> (u32, impl Iterator<Item = (u32, u32)>) {
     let (setup, rest) = bytes.split_first().unwrap_or((&0, &[]));
-    (u32::from(*setup), rest.chunks_exact(2).map(|pair| (pair[0].into(), pair[1].into())))
+    (u32::from(*setup), rest.as_chunks::<2>().0.iter().map(|pair| (pair[0].into(), pair[1].into())))
 }
 
 fn millis(count: u32) -> Duration {

@@ -36,7 +36,7 @@ impl<W: Payload> Coordinator<W> {
         }
         let is_alone = branches.len() == 1 && mode != Mode::PresumedNothing;
         let phase = if is_alone { Phase::OnePhase } else { Phase::Collecting };
-        let mut branches: SmallVec<[Branch<W>; 4]> =
+        let mut branches: SmallVec<Branch<W>, 4> =
             branches.into_iter().map(|(node, work)| Branch { node, work: Some(work), vote: None }).collect();
         // Sort the participants, so that the state does not depend on the order in which the caller listed
         // them.
@@ -222,9 +222,7 @@ fn unanswered_prepares<W: Payload>(
     transaction: &Transaction<W>,
 ) -> impl Iterator<Item = (Nodes, usize, u32)> {
     let asked = transaction.branches.iter().filter(|branch| !transaction.unasked.contains(&branch.node));
-    asked.filter_map(|it| {
-        Some((Nodes::from_elem(it.node, 1), it.work.as_ref()?.size_bytes(), transaction.age))
-    })
+    asked.filter_map(|it| Some((Nodes::from([it.node]), it.work.as_ref()?.size_bytes(), transaction.age)))
 }
 
 /// Sends a prepare to every participant that has not voted, if `may_send` agrees. With `BeginInOrder`, a
@@ -247,7 +245,7 @@ pub(super) fn send_prepare<W: Payload>(
         let message = if transaction.phase == Phase::OnePhase {
             Message::OnePhase { tx, work }
         } else {
-            Message::Prepare { tx, mode: transaction.mode, peers: Nodes::from_slice(&peers), work }
+            Message::Prepare { tx, mode: transaction.mode, peers: Nodes::from(&peers[..]), work }
         };
         cx.send(branch.node, message);
     }

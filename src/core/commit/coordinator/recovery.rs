@@ -143,7 +143,7 @@ impl<W: Payload> Coordinator<W> {
         if nodes.contains(&self.me) || !nodes.is_sorted_by(|a, b| a < b) {
             return Err(RecoverError::Inconsistent("participants are out of order, or this node is one"));
         }
-        let branches: SmallVec<_> =
+        let branches: SmallVec<_, _> =
             nodes.into_iter().map(|node| Branch { node, work: None, vote: None }).collect();
         self.journal.set_owner(tx, last);
         let number = tx.number;

@@ -118,7 +118,7 @@ fn entry<W: Clone>(tx: TxId, state: &State<W>) -> Entry<W> {
         State::Prepared { request, heuristic, .. } => Entry::Prepared {
             tx,
             mode: request.mode,
-            peers: Nodes::from_slice(&request.peers),
+            peers: Nodes::from(&request.peers[..]),
             work: request.work.clone(),
             heuristic: *heuristic,
         },

@@ -50,9 +50,9 @@ pub struct Accepted {
 }
 
 /// All instances of a transaction, ascending by resource manager, each with its last accepted vote.
-pub type Instances = SmallVec<[(NodeId, Option<Accepted>); 4]>;
+pub type Instances = SmallVec<(NodeId, Option<Accepted>), 4>;
 
 /// Votes of resource managers, ascending by resource manager.
-pub type Votes = SmallVec<[(NodeId, Vote); 4]>;
+pub type Votes = SmallVec<(NodeId, Vote), 4>;
 
 no_nodes_inside!(Ballot, Accepted);

@@ -72,7 +72,7 @@ struct Transaction<W> {
     begun_here: bool,
     phase: Phase,
     /// The resource managers, ascending. After the decision only those whose acknowledgement is missing.
-    branches: SmallVec<[Branch<W>; 4]>,
+    branches: SmallVec<Branch<W>, 4>,
     /// Whether the current phase's timer (`Timer::Votes` or `Timer::Ballot`) has fired since the phase began.
     /// Timers are shared between transactions, so only the second expiry shows that a full period has passed.
     phase_timer_expired: bool,

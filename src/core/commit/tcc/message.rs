@@ -79,7 +79,7 @@ impl<W> Message<W> {
     pub(super) fn into_inner(self, receiver: NodeId) -> Option<Inner<W>> {
         let mode = Mode::PresumedNothing;
         Some(match self {
-            Self::Try { tx, work } => Inner::Prepare { tx, mode, peers: Nodes::from_elem(receiver, 1), work },
+            Self::Try { tx, work } => Inner::Prepare { tx, mode, peers: Nodes::from([receiver]), work },
             Self::Tried { tx, reserved: true } => Inner::Vote { tx, vote: Vote::Yes },
             Self::Tried { tx, reserved: false } => Inner::Vote { tx, vote: Vote::No },
             Self::Confirm { tx } => Inner::Decision { tx, mode, outcome: Outcome::Commit },

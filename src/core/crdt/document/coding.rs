@@ -12,7 +12,6 @@
 //! and values are in postcard's format, and each byte string is prefixed with its length.
 
 use alloc::vec::Vec;
-use core::mem::take;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -83,8 +82,7 @@ pub(super) fn decode<S: Coded>(bytes: &[u8]) -> Coding<S> {
 }
 
 fn append(value: &(impl Serialize + ?Sized), bytes: &mut Vec<u8>) -> Coding {
-    *bytes = postcard::to_extend(value, take(bytes)).map_err(|_| "postcard cannot encode a record")?;
-    Ok(())
+    postcard::to_extend(value, bytes).map_err(|_| "postcard cannot encode a record")
 }
 
 /// Appends a key or a value, after checking that it reads back unchanged. The read-back check of the whole
@@ -103,7 +101,7 @@ fn parse<V: DeserializeOwned>(bytes: &[u8]) -> Coding<V> {
 pub(super) fn parse_if_known<V: DeserializeOwned>(bytes: &[u8]) -> Coding<Option<V>> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(Some(value)),
-        Err(postcard::Error::SerdeDeCustom) => Ok(None),
+        Err(postcard::DeserializerError::Custom(_)) => Ok(None),
         _ => Err(MISFIT),
     }
 }

@@ -97,7 +97,7 @@ impl Unread {
         reader: &mut Reader<'_>,
     ) -> Coding<C> {
         let parse = |bytes: &[u8]| Ok(coding::parse_if_known::<V>(bytes)?.ok_or_else(|| bytes.to_vec()));
-        let entries: SmallVec<[_; 1]> = reader.entries(Tag::Value, parse)?;
+        let entries: SmallVec<_, 1> = reader.entries(Tag::Value, parse)?;
         let known = entries.into_iter().filter_map(|(dot, parsed)| match parsed {
             Ok(value) => Some((dot, value)),
             Err(bytes) => {

@@ -146,7 +146,7 @@ fn entries<V, C: FromIterator<(Dot, V)>>(actors: ByActor<V>) -> Result<C, &'stat
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "CausalContext")]
 struct Ranges {
-    runs: SmallVec<[DotRange; 1]>,
+    runs: SmallVec<DotRange, 1>,
 }
 
 /// The first field of a serialised `History`: the seen events, or a marker.

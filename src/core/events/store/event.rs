@@ -24,7 +24,8 @@ pub struct EventPosition(#[serde(with = "super::digits")] pub u64);
 id!(
     /// The number of events in a stream, and so the place of its last event. Versions have no gaps. After a restore, the
     /// versions of lost events are used again.
-    StreamVersion(u64), ""
+    StreamVersion(u64),
+    ""
 );
 
 impl EventPosition {

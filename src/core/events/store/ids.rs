@@ -25,7 +25,7 @@ pub(super) struct IdWindow {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in crate::events) struct Receipt {
     pub(super) stream: Arc<str>,
-    pub(super) ids: SmallVec<[EventId; 1]>,
+    pub(super) ids: SmallVec<EventId, 1>,
     pub(super) version: StreamVersion,
     pub(super) position: EventPosition,
     pub(super) index: Index,

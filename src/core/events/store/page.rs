@@ -5,7 +5,7 @@
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::{iter, mem};
+use core::iter;
 
 use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
@@ -45,8 +45,8 @@ pub(super) fn encode_events(events: &[NewEvent]) -> Vec<u8> {
 }
 
 fn extend(bytes: &mut Vec<u8>, value: &impl Serialize) {
-    // Serializing numbers, strings and bytes into a `Vec` cannot fail, so the default is never used.
-    *bytes = postcard::to_extend(value, mem::take(bytes)).unwrap_or_default();
+    // Serializing numbers, strings and bytes into a `Vec` cannot fail.
+    let _ = postcard::to_extend(value, bytes);
 }
 
 /// Iterates over the appends in `page`. If the bytes are corrupt, it yields one `None` and then stops.

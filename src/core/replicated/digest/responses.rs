@@ -11,7 +11,8 @@
 //!
 //! Replicas of different releases compare these hashes and store them, so the algorithm must never change.
 
-use postcard::Error;
+use core::fmt::Error;
+
 use serde::ser::{self, Serializer};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};

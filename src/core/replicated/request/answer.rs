@@ -106,7 +106,7 @@ impl<S: Application> Replica<S> {
         cx: &mut impl Context<Self>,
     ) {
         let wait = Wait::Number(number.session, number.number);
-        for (_, key) in self.pending.waiting(wait, wait).collect::<SmallVec<[_; 1]>>() {
+        for (_, key) in self.pending.waiting(wait, wait).collect::<SmallVec<_, 1>>() {
             let acknowledges_more = |request: &Pending<_>| matches!(request.task, Task::Write { number: Some(own), .. } if own.acknowledged > number.acknowledged);
             match result {
                 Ok(response) => self.answer_write(key, response.clone(), cx),

@@ -337,7 +337,7 @@ impl<S: Application> Replica<S> {
         operation: Operation,
         cx: &mut impl Context<Self>,
     ) {
-        self.applier.request(raft::Request::Propose { id, commands: Commands::from_buf([operation]) }, cx);
+        self.applier.request(raft::Request::Propose { id, commands: Commands::from([operation]) }, cx);
     }
 
     /// Handles a request that Raft has refused. Membership changes and transfers fail, and other requests

@@ -101,7 +101,7 @@ impl Placement {
     pub fn replicas(&self, key: impl AsRef<[u8]>, replicas: usize) -> Result<Vec<&Endpoint>, TooFewDomains> {
         let domains = &self.domains;
         let too_few = TooFewDomains { replicas, domains: domains.leaves.len() };
-        let mut chosen = SmallVec::<[usize; 8]>::new();
+        let mut chosen = SmallVec::<usize, 8>::new();
         while chosen.len() < replicas {
             let crowding = |at| domains.crowding(at, &chosen);
             let next = if chosen.len() < domains.roots {

@@ -21,7 +21,7 @@ use crate::machine::Context;
 use crate::saga::{Definition, StepSet};
 
 /// The unacknowledged facts for each peer of a saga, in the order of the peers.
-pub(super) type UnacknowledgedByPeer = SmallVec<[UnacknowledgedFacts; 8]>;
+pub(super) type UnacknowledgedByPeer = SmallVec<UnacknowledgedFacts, 8>;
 
 /// The facts that one peer needs and has not acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

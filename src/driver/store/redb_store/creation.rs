@@ -48,7 +48,7 @@ impl<V: Serialize, E: Serialize> RedbStore<V, E> {
         let last_batch = lock.try_clone().and_then(|file| LastBatch::create(file, 1));
         let last_batch = last_batch.map_err(|error| io(DOING, error))?;
         file.set_len(0).map_err(|error| io(DOING, error))?;
-        let backend = FileBackend::new(file).map_err(|error| io(DOING, error))?;
+        let backend = FileBackend::new(file);
         let database = Database::builder().create_with_backend(backend).map_err(|error| io(DOING, error))?;
         write_identity(&database, identity)?;
         let mut store = Tables::new(database, directory.clone(), Some(last_batch));

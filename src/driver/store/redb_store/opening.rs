@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use redb::backends::FileBackend;
-use redb::{Database, DatabaseError, ReadableDatabase, StorageBackend, StorageError};
+use redb::{
+    BackendError, Database, DatabaseError, ReadableDatabase, ReadableTable, StorageBackend, StorageError,
+};
 
 use super::last_batch::LastBatch;
 use super::staged::Staged;
@@ -113,7 +115,7 @@ impl Opening {
         if file.metadata().map_err(|error| io(DOING, error))?.len() == 0 {
             return Err(StoreError::Emptied { path });
         }
-        FileBackend::new(file).map_err(|error| open_error(error, &path))
+        Ok(FileBackend::new(file))
     }
 
     /// Opens the store on `backend`. Changes nothing there if the store is refused.
@@ -211,7 +213,7 @@ impl Opening {
 ///
 /// Without this, the database trusts a file that was closed. Damage then makes it panic, or overwrite pages that are
 /// in use.
-fn require_recovery(backend: &impl StorageBackend) -> std::io::Result<()> {
+fn require_recovery(backend: &impl StorageBackend) -> Result<(), BackendError> {
     let mut flags = [0];
     backend.read(FLAGS_OFFSET, &mut flags)?;
     let [flags] = flags;

@@ -70,9 +70,9 @@ impl<B: StorageBackend> Staged<B> {
     /// Stages a change with `stage`, or applies it with `released` if the changes were already released.
     fn change(
         &self,
-        stage: impl FnOnce(&mut Staging) -> io::Result<()>,
-        released: impl FnOnce(&B) -> io::Result<()>,
-    ) -> io::Result<()> {
+        stage: impl FnOnce(&mut Staging) -> Result<(), BackendError>,
+        released: impl FnOnce(&B) -> Result<(), BackendError>,
+    ) -> Result<(), BackendError> {
         if self.shared.staging.read().unwrap_or_else(PoisonError::into_inner).is_none() {
             return released(&self.shared.backend);
         }
@@ -85,7 +85,7 @@ impl<B: StorageBackend> Staged<B> {
 
 impl Staging {
     /// Reads the content that the backend would have after all staged changes.
-    fn read(&self, backend: &impl StorageBackend, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, backend: &impl StorageBackend, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         check_end(offset, out.len(), self.len)?;
         let stored = self.backend_len.saturating_sub(offset);
         let stored = usize::try_from(stored).unwrap_or(usize::MAX).min(out.len());
@@ -116,30 +116,31 @@ fn overlay(offset: u64, out: &mut [u8], start: u64, data: &[u8]) {
     target.zip(source).for_each(|(target, source)| *target = *source);
 }
 
-fn check_end(offset: u64, bytes: usize, len: u64) -> io::Result<()> {
+fn check_end(offset: u64, bytes: usize, len: u64) -> Result<(), BackendError> {
     if offset.checked_add(bytes as u64).is_some_and(|end| end <= len) {
         Ok(())
     } else {
-        Err(io::Error::new(io::ErrorKind::UnexpectedEof, "read or write beyond the end of the store's file"))
+        let text = "read or write beyond the end of the store's file";
+        Err(io::Error::new(io::ErrorKind::UnexpectedEof, text).into())
     }
 }
 
 impl<B: StorageBackend> StorageBackend for Staged<B> {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         match &*self.shared.staging.read().unwrap_or_else(PoisonError::into_inner) {
             Some(staging) => Ok(staging.len),
             None => self.shared.backend.len(),
         }
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         match &*self.shared.staging.read().unwrap_or_else(PoisonError::into_inner) {
             Some(staging) => staging.read(&self.shared.backend, offset, out),
             None => self.shared.backend.read(offset, out),
         }
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let stage = |staging: &mut Staging| {
             staging.len = len;
             staging.changes.push(Change::Resize { len });
@@ -148,7 +149,7 @@ impl<B: StorageBackend> StorageBackend for Staged<B> {
         self.change(stage, |backend| backend.set_len(len))
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let stage = |staging: &mut Staging| {
             staging.changes.push(Change::Sync);
             Ok(())
@@ -156,7 +157,7 @@ impl<B: StorageBackend> StorageBackend for Staged<B> {
         self.change(stage, StorageBackend::sync_data)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let stage = |staging: &mut Staging| {
             check_end(offset, data.len(), staging.len)?;
             staging.changes.push(Change::Write { offset, data: data.to_vec() });
@@ -165,7 +166,7 @@ impl<B: StorageBackend> StorageBackend for Staged<B> {
         self.change(stage, |backend| backend.write(offset, data))
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.shared.backend.close()
     }
 

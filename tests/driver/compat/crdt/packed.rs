@@ -63,7 +63,7 @@ fn write(fixture: &Fixture) {
 }
 
 fn encoded_bytes(value: &impl Serialize) -> usize {
-    postcard::to_allocvec(value).unwrap().len()
+    postcard::to_vec(value).unwrap().len()
 }
 
 /// A decoded value retains its form. So a packed one encodes to fewer bytes than its unpacked copy.

@@ -60,7 +60,7 @@ pub enum Place {
 
 /// The file and the offset of the write with this number.
 pub fn find(node: &SimNode<impl Daemon>, place: Place, number: u64) -> (PathBuf, usize) {
-    let encoded = postcard::to_allocvec(&(BASE + number)).unwrap();
+    let encoded = postcard::to_vec(&(BASE + number)).unwrap();
     let (extension, bytes) = match place {
         Place::Log => ("log", encoded),
         Place::Snapshot => ("snap", encoded),

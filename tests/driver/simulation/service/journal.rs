@@ -28,7 +28,7 @@ pub enum Part {
 impl Journal {
     /// The bytes of a page, if it is complete.
     pub fn page(&self, page: u64) -> Option<Vec<u8>> {
-        let entries = self.entries.chunks_exact(PAGE_ENTRIES).nth(page.try_into().unwrap())?;
+        let entries = self.entries.as_chunks::<PAGE_ENTRIES>().0.get(usize::try_from(page).unwrap())?;
         Some(entries.iter().flat_map(|entry| entry.value.to_le_bytes()).collect())
     }
 

@@ -165,7 +165,7 @@ const IN_OTHER_GROUP: Name = 200;
 const SNAPSHOT_WRITES: usize = 200;
 
 fn bytes_of(value: &impl serde::Serialize) -> Vec<u8> {
-    postcard::to_allocvec(value).unwrap()
+    postcard::to_vec(value).unwrap()
 }
 
 const fn compact_often(setup: &mut Setup) {

@@ -1,6 +1,6 @@
 //! The section on counterexamples, with drawings.
 
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 
 use crate::check::{Report, Violation};
 
@@ -13,7 +13,7 @@ pub(super) fn is_empty(results: &Results<'_>) -> bool {
 }
 
 /// The section on counterexamples; empty if there are none.
-pub(super) fn section(results: &Results<'_>) -> Markup {
+pub(super) fn section(results: &Results<'_>) -> Html {
     let violated = results.reports.iter().filter_map(|report| Some((report, report.violation.as_ref()?)));
     html! {
         @if !is_empty(results) { h2 #counterexamples { "Counterexamples" } }
@@ -21,12 +21,12 @@ pub(super) fn section(results: &Results<'_>) -> Markup {
     }
 }
 
-fn counterexample(results: &Results<'_>, report: &Report, violation: &Violation) -> Markup {
+fn counterexample(results: &Results<'_>, report: &Report, violation: &Violation) -> Html {
     let name = format!("{}/{}", report.protocol, report.name);
     let drawing = results.drawings.iter().find(|(of, _)| *of == name);
     html! {
         h3 { (violation.property) span.dim { " is violated in " (name) ", after " (count_noun(violation.steps.len(), "step")) } }
-        @if let Some((_, svg)) = drawing { figure { (PreEscaped(svg)) } }
+        @if let Some((_, svg)) = drawing { figure { (Html::from_already_escaped(svg.to_owned())) } }
         details {
             summary { "The steps and the final state" }
             ol.steps { @for step in &violation.steps { li { (step) } } }

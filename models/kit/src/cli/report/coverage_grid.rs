@@ -1,6 +1,6 @@
 //! The section on coverage: a grid of phases and inputs.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::check::Report;
 use crate::coverage::Coverage;
@@ -10,7 +10,7 @@ use super::super::summary::by_protocol;
 use super::super::table::{count, short_count};
 
 /// The section on coverage.
-pub(super) fn section(reports: &[Report]) -> Markup {
+pub(super) fn section(reports: &[Report]) -> Html {
     html! {
         h2 #coverage { "Coverage" }
         p.legend {
@@ -28,7 +28,7 @@ pub(super) fn section(reports: &[Report]) -> Markup {
     }
 }
 
-fn grid(coverage: &Coverage) -> Markup {
+fn grid(coverage: &Coverage) -> Html {
     let (phases, inputs) = (coverage.vocabulary.phases.concat(), coverage.vocabulary.inputs.concat());
     let times = inputs.iter().flat_map(|input| phases.iter().map(|phase| coverage.input_count(phase, input)));
     let most = times.max().unwrap_or(0);
@@ -45,7 +45,7 @@ fn grid(coverage: &Coverage) -> Markup {
 /// The grid cell that shows how often `input` occurred in `phase`. Its shade is logarithmic, relative to the
 /// largest count `most`.
 #[allow(clippy::cast_precision_loss, reason = "a shade")]
-fn cell(coverage: &Coverage, phase: &str, input: &str, most: u64) -> Markup {
+fn cell(coverage: &Coverage, phase: &str, input: &str, most: u64) -> Html {
     let times = coverage.input_count(phase, input);
     if times > 0 {
         let shade =
@@ -64,7 +64,7 @@ fn cell(coverage: &Coverage, phase: &str, input: &str, most: u64) -> Markup {
     }
 }
 
-fn lists(coverage: &Coverage) -> Markup {
+fn lists(coverage: &Coverage) -> Html {
     let words = &coverage.vocabulary;
     html! {
         details {

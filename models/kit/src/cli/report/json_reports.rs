@@ -1,7 +1,7 @@
 //! The sections on mutants and simulations, from the JSON of these commands. Missing fields are ignored, since another
 //! version may have written the file.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::Value;
 
 use super::super::table::{count, seconds};
@@ -26,7 +26,7 @@ fn number(value: &Value, name: &str) -> Option<u64> {
 }
 
 /// The section on mutants, from the document of `mutants --json`.
-pub(super) fn mutants(document: &Value) -> Markup {
+pub(super) fn mutants(document: &Value) -> Html {
     let grades = list(document, "mutants");
     let killed = grades.iter().filter(|grade| text(grade, "outcome") == "killed").count();
     html! {
@@ -47,7 +47,7 @@ pub(super) fn mutants(document: &Value) -> Markup {
     }
 }
 
-fn outcome(grade: &Value) -> Markup {
+fn outcome(grade: &Value) -> Html {
     let passed = grade.get("passed").and_then(Value::as_bool).unwrap_or(false);
     let class = if passed { "badge good" } else { "badge bad" };
     html! {
@@ -56,7 +56,7 @@ fn outcome(grade: &Value) -> Markup {
     }
 }
 
-fn finding(finding: Option<&Value>) -> Markup {
+fn finding(finding: Option<&Value>) -> Html {
     let Some(finding) = finding.filter(|finding| finding.is_object()) else { return html! {} };
     let mut cost = Vec::new();
     cost.extend(number(finding, "states").map(|states| format!("{} states", count(states))));
@@ -72,7 +72,7 @@ fn finding(finding: Option<&Value>) -> Markup {
 }
 
 /// The section on simulations, from the document of `simulate --json`.
-pub(super) fn simulation(document: &Value) -> Markup {
+pub(super) fn simulation(document: &Value) -> Html {
     html! {
         h2 #simulation { "Simulation" }
         p.legend { "Long simulated runs, first with injected faults, then without. Trace hash " code { (text(document, "trace_hash")) } "." }

@@ -1,6 +1,6 @@
 //! The HTML report: verdicts, worlds and properties.
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 use crate::check::{Check, Kind, PropertyReport, Report};
 
@@ -24,7 +24,7 @@ pub(super) fn page(results: &Results<'_>) -> String {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width";
                 title { (title) }
-                style { (PreEscaped(STYLE)) }
+                style { (Html::from_already_escaped_const(STYLE)) }
             }
             body { main {
                 h1 { (protocols.join(", ")) }
@@ -72,7 +72,7 @@ pub(super) fn headline(reports: &[Report]) -> String {
     }
 }
 
-fn badge(reports: &[Report]) -> Markup {
+fn badge(reports: &[Report]) -> Html {
     let violated = reports.iter().any(|report| Verdict::of(report).exit_status() == VIOLATED);
     let open = reports.iter().any(|report| Verdict::of(report) == Verdict::Incomplete);
     match (violated, open) {
@@ -84,7 +84,7 @@ fn badge(reports: &[Report]) -> Markup {
 
 /// Tiles with the sums over all worlds.
 #[allow(clippy::cast_precision_loss, reason = "rates, shown with three digits")]
-fn tiles(reports: &[Report]) -> Markup {
+fn tiles(reports: &[Report]) -> Html {
     let sum = |part: fn(&Report) -> u64| reports.iter().map(part).sum::<u64>();
     let (unique, states) = (sum(|report| report.unique), sum(|report| report.states));
     let cpu: f64 = reports.iter().map(|report| report.cpu_seconds).sum();
@@ -106,7 +106,7 @@ fn tiles(reports: &[Report]) -> Markup {
     }
 }
 
-fn scope(results: &Results<'_>) -> Markup {
+fn scope(results: &Results<'_>) -> Html {
     html! {
         h2 #scope { "Scope" }
         p.legend { "What the passing worlds of each protocol have checked, and what has limited them." }
@@ -117,7 +117,7 @@ fn scope(results: &Results<'_>) -> Markup {
     }
 }
 
-fn worlds(results: &Results<'_>) -> Markup {
+fn worlds(results: &Results<'_>) -> Html {
     html! {
         h2 #worlds { "Worlds" }
         p.legend { "What varies in each world, its bounds, how many actions each bound withheld, and the number of states by depth." }
@@ -129,12 +129,12 @@ fn worlds(results: &Results<'_>) -> Markup {
         } }
         @for (protocol, reports) in by_protocol(results.reports) {
             h3 { (protocol) ": states by depth" }
-            figure.plot { (PreEscaped(plot::growth(&reports))) }
+            figure.plot { (Html::from_already_escaped(plot::growth(&reports))) }
         }
     }
 }
 
-fn world(check: &dyn Check, report: &Report) -> Markup {
+fn world(check: &dyn Check, report: &Report) -> Html {
     let withheld = report.withheld.iter().filter(|(_, actions)| **actions > 0);
     let withheld: Vec<String> =
         withheld.map(|(bound, actions)| format!("{} by {bound}", short_count(*actions))).collect();
@@ -150,12 +150,12 @@ fn world(check: &dyn Check, report: &Report) -> Markup {
             td.n { (count(report.states)) }
             td.n { (report.depth) }
             td.n { (seconds(report.seconds)) }
-            td { (PreEscaped(plot::sparkline(&report.by_depth))) }
+            td { (Html::from_already_escaped(plot::sparkline(&report.by_depth))) }
         }
     }
 }
 
-fn verdict(report: &Report) -> Markup {
+fn verdict(report: &Report) -> Html {
     let verdict = Verdict::of(report);
     let class = match verdict {
         Verdict::Holds | Verdict::ExpectedViolation(..) => "badge good",
@@ -173,7 +173,7 @@ fn verdict(report: &Report) -> Markup {
 }
 
 /// The table of every property in every world.
-fn properties(reports: &[Report]) -> Markup {
+fn properties(reports: &[Report]) -> Html {
     html! {
         h2 #properties { "Properties" }
         p.legend { "\u{25cf} holds; \u{25cb} holds, but no state meets its premise; \u{2713} reached; \u{2026} holds so far, or not reached yet; \u{2717} violated." }
@@ -192,7 +192,7 @@ fn properties(reports: &[Report]) -> Markup {
     }
 }
 
-fn cell(name: &str, kind: Kind, report: &Report) -> Markup {
+fn cell(name: &str, kind: Kind, report: &Report) -> Html {
     let same = |property: &&PropertyReport| (property.name, property.kind) == (name, kind);
     let Some(property) = report.properties.iter().find(same) else { return html! { td {} } };
     let (mark, class) = match (PropertyStatus::of(property, report), kind) {

@@ -188,7 +188,7 @@ impl Phase<'_> {
             return sought;
         }
         let who = self.world.ids().zip(&self.hosts).filter(|(_, host)| may(host));
-        let who: SmallVec<[NodeId; 8]> = who.map(|(id, _)| id).collect();
+        let who: SmallVec<NodeId, 8> = who.map(|(id, _)| id).collect();
         self.rng.pick(&who).copied()
     }
 }

@@ -20,7 +20,7 @@ pub fn bulk(bytes: &[u8]) -> Outcome {
     let mut present = BTreeMap::<u8, u8>::new();
     let mut earlier = Vec::<(Revision, BTreeMap<u8, u8>)>::new();
     let mut read_keys = 0;
-    for operation in bytes.chunks_exact(3).take(OPERATIONS_MAX) {
+    for operation in bytes.as_chunks::<3>().0.iter().take(OPERATIONS_MAX) {
         let (kind, start) = (operation[0], operation[1]);
         let keys = start..start.saturating_add(operation[2] % 100);
         if keys.is_empty() {

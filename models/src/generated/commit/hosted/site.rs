@@ -305,7 +305,7 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
             }
             Job::List(slot, listing) => {
                 let ids = if fails { Err(failure("the list fails".into())) } else { Ok(listing.ids.clone()) };
-                self.contract.listed(slot, Some(&listing).filter(|_| !fails), now);
+                self.contract.listed(slot, (!fails).then_some(&listing), now);
                 self.dispatch(outside, &mut |dispatcher, out| dispatcher.listed(slot, ids.clone(), now, out));
             }
             Job::Reported(step) => {

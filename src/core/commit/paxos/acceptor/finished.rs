@@ -15,7 +15,7 @@ pub(super) struct FinishedNumbers {
     /// For numbers up to and including this one, we no longer know which are finished and which we never saw.
     pub(super) low_watermark: u64,
     /// Spans `first..=last` above the low watermark. Invariant: ascending, with a gap between any two.
-    pub(super) spans: SmallVec<[(u64, u64); 2]>,
+    pub(super) spans: SmallVec<(u64, u64), 2>,
 }
 
 impl FinishedNumbers {
@@ -30,7 +30,7 @@ impl FinishedNumbers {
             }
             end = *last;
         }
-        Some(Self { low_watermark, spans: SmallVec::from_slice(spans) })
+        Some(Self { low_watermark, spans: SmallVec::from(spans) })
     }
 
     pub(super) fn contains(&self, number: u64) -> bool {

@@ -45,7 +45,7 @@ impl<W: Payload> Leader<W> {
             return cx.notify(Notice::Exhausted { tx });
         }
         let branch = |node: &NodeId| Branch { node: *node, work: None, vote: None, by: SlotSet::EMPTY };
-        let branches: SmallVec<_> = managers.iter().map(branch).collect();
+        let branches: SmallVec<_, _> = managers.iter().map(branch).collect();
         let phase = Phase::Preempted { by: Ballot::ZERO };
         self.insert(Transaction {
             tx,

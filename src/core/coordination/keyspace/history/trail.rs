@@ -34,9 +34,9 @@ pub(super) struct Trail {
 
 impl Trail {
     pub(super) fn push(&mut self, revision: Revision, key: &[u8]) {
-        match postcard::to_extend(&(revision.0, Bytes::new(key)), take(&mut self.open)) {
-            Ok(open) => self.open = open,
-            Err(_) => self.forget_before(revision.next()),
+        if postcard::to_extend(&(revision.0, Bytes::new(key)), &mut self.open).is_err() {
+            self.open.clear();
+            self.forget_before(revision.next());
         }
         if self.open.len() >= CHUNK_BYTES {
             self.full_bytes += self.open.len();

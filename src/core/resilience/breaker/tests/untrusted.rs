@@ -10,7 +10,7 @@ mod bytes {
     fn serialization_round_trips() {
         let mut s = Scenario::due();
         let _probe = s.acquire().unwrap();
-        let bytes = postcard::to_allocvec(&s.breaker).unwrap();
+        let bytes = postcard::to_vec(&s.breaker).unwrap();
         assert_eq!(postcard::from_bytes::<Breaker>(&bytes).unwrap(), s.breaker);
     }
 
@@ -24,7 +24,7 @@ mod bytes {
             let mut s = if half_open { Scenario::due() } else { Scenario::new(config()) };
             s.call(Outcome::Ignored);
             let token = s.acquire().unwrap();
-            let mut bytes = postcard::to_allocvec(&s.breaker).unwrap();
+            let mut bytes = postcard::to_vec(&s.breaker).unwrap();
             for (at, byte) in changes {
                 let at = at.index(bytes.len());
                 bytes[at] = byte;
@@ -40,7 +40,7 @@ mod bytes {
 
     #[test]
     fn a_ratio_out_of_range_is_refused() {
-        let bytes = postcard::to_allocvec(&(3u32, 2u32)).unwrap();
+        let bytes = postcard::to_vec(&(3u32, 2u32)).unwrap();
         assert!(postcard::from_bytes::<Ratio>(&bytes).is_err());
     }
 }

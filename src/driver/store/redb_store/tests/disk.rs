@@ -82,32 +82,32 @@ impl Memory {
 }
 
 impl StorageBackend for Memory {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, redb::BackendError> {
         Ok(self.bytes.lock().unwrap().len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), redb::BackendError> {
         let bytes = self.bytes.lock().unwrap();
         let start = usize::try_from(offset).unwrap_or(usize::MAX);
         let part = bytes.get(start..).and_then(|bytes| bytes.get(..out.len()));
-        out.copy_from_slice(part.ok_or(io::ErrorKind::UnexpectedEof)?);
+        out.copy_from_slice(part.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?);
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), redb::BackendError> {
         self.change(Change::Resize { len: usize::try_from(len).unwrap() });
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), redb::BackendError> {
         if self.fails.load(Ordering::SeqCst) {
-            return Err(io::Error::other("as the test asked"));
+            return Err(io::Error::other("as the test asked").into());
         }
         self.change(Change::Sync { last_batch: fs::read(self.directory.join(last_batch::FILE))? });
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), redb::BackendError> {
         self.change(Change::Write { offset: usize::try_from(offset).unwrap(), data: data.to_vec() });
         Ok(())
     }

@@ -75,7 +75,7 @@ impl Caller {
             }
             // A replica may estimate the size.
             (Told::Refused(Refusal::TooLarge { limit: QUESTION_BYTES }), None) => {
-                postcard::to_extend(&self.question, Vec::new()).unwrap().len() > QUESTION_BYTES / 2
+                postcard::to_vec(&self.question).unwrap().len() > QUESTION_BYTES / 2
             }
             _ => false,
         }
