@@ -40,6 +40,9 @@ fn abort(failures: [(&str, String); 2]) -> Vec<Action<u32>> {
     let mut dispatcher = Dispatcher::new(&host.unwrap(), owners, Arc::new(roster), limits);
 
     let mut out = Vec::new();
+    for (_, slot) in locals {
+        dispatcher.listed(slot, Ok(Vec::new()), Time::ZERO, &mut out);
+    }
     dispatcher.begin(ID, nodes.map(|(_, node)| (node, 0)).into(), Time::ZERO).unwrap();
     dispatcher.on_notice(Notice::Coordinator(Begun { id: ID, tx: TX }), Time::ZERO, &mut out);
     for (name, reason) in failures {

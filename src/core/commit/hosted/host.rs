@@ -288,10 +288,10 @@ impl<W: Work, M: Main<W>> Host<W, M> {
         self.main.set_standalone();
     }
 
-    /// The id of the coordinator's next transaction, unless the store has never had one.
+    /// The id of the coordinator's next transaction. `None` if this node is no coordinator.
     pub(super) fn next_transaction(&self) -> Option<TxId> {
         let number = self.main.as_coordinator()?.next_number();
-        (number > 1).then_some(TxId { coordinator: self.me, number })
+        Some(TxId { coordinator: self.me, number })
     }
 
     /// Reports that the store is outdated. On Raft, a deposed leader also sees numbers beyond its own: those of

@@ -86,7 +86,7 @@ impl core::error::Error for BranchEnded {}
 /// This does not make a restore safe. A copy is noticed only by a number that it has not reached, so a copy from
 /// the same run of the coordinator may escape it. After a start, transactions wait for the first listing of each
 /// local resource, for up to two `resend_interval`s. A resource that is down, and a remote one, may name its
-/// transaction too late. A copy from before the store's first transaction does not wait for any listing.
+/// transaction too late.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OutdatedStore {

@@ -3,12 +3,14 @@
 //! A transfer commits everywhere or nowhere, each verdict that a caller receives is true, and no branch stays prepared.
 
 mod burst;
+mod lost_disks;
 #[cfg(feature = "raft")]
 mod replicas;
 
 use std::cell::RefCell;
 use std::time::Duration;
 
+use quorate::commit::coordinator::Refusal;
 use quorate::commit::{Mode, Rejection};
 use quorate::driver::transactions::{
     Error, Event, Outcome, ResourceServer, Setup, Status, Transactions, TxId, Vote,
@@ -80,6 +82,10 @@ fn a_transfer_commits_everywhere_or_nowhere() {
 }
 
 fn coordinate(boot: &Boot, databases: &Databases) -> Result<Transactions<Transfer>, StartError> {
+    coordinator_setup(boot, databases)?.open(boot.directory())
+}
+
+fn coordinator_setup(boot: &Boot, databases: &Databases) -> Result<Setup<Transfer>, StartError> {
     let mut setup = setup(boot, &[boot.me()])?;
     for name in LOCAL {
         setup = setup.resource(name, databases.get(name));
@@ -87,13 +93,19 @@ fn coordinate(boot: &Boot, databases: &Databases) -> Result<Transactions<Transfe
     for (name, node) in REMOTE {
         setup = setup.remote(name, node, address(node));
     }
-    setup.open(boot.directory())
+    Ok(setup)
 }
 
 fn serve(boot: &Boot, databases: &Databases) -> Result<ResourceServer<Transfer>, StartError> {
+    let (name, setup) = server_setup(boot)?;
+    setup.serve(name, databases.get(name), boot.directory())
+}
+
+/// Also returns the name of the resource that this node serves.
+fn server_setup(boot: &Boot) -> Result<(&'static str, Setup<Transfer>), StartError> {
     let (name, _) = REMOTE.into_iter().find(|(_, node)| *node == boot.me()).unwrap();
     let nodes = [COORDINATORS, REMOTE.map(|(_, node)| node)].concat();
-    setup(boot, &nodes)?.serve(name, databases.get(name), boot.directory())
+    Ok((name, setup(boot, &nodes)?))
 }
 
 fn address(node: NodeId) -> Endpoint {
@@ -197,6 +209,7 @@ impl Bank {
             Err(Error::Busy) => ("busy", None, Some(Outcome::Abort)),
             Err(Error::Stopped) => ("stopped", None, Some(Outcome::Abort)),
             Err(Error::NoLeader) => ("no leader", None, Some(Outcome::Abort)),
+            Err(Error::Refused(Refusal::StoreReplaced)) => ("new disk refused", None, Some(Outcome::Abort)),
             Err(error) => panic!("{error:?} has no reason"),
         };
         self.sim.count(path);

@@ -7,6 +7,7 @@ use quorate::commit::coordinator::Refusal;
 use quorate::driver::NodeError;
 use quorate::driver::transactions::{Error, OutdatedStore, ResourceServer, Setup, Transactions};
 use quorate::id::{ClusterId, NodeId};
+use quorate::testing::simulation::Fault;
 
 use super::fixture::{Account, answer, stop, wait};
 use super::scripted;
@@ -109,6 +110,41 @@ fn a_restored_coordinator_stops_before_it_begins_anything() {
         let transfers = [(); 3].map(|()| restored.run(TRANSFER));
         assert_eq!(outdated_store(&restored).resource, "bob");
         assert!(transfers.into_iter().all(|reply| answer(reply).is_err()));
+        assert_eq!((bob.count("prepare"), bob.count("abort")), (1, 0));
+    });
+}
+
+#[test]
+fn a_copy_from_before_the_first_transaction_stops_too() {
+    crate::scenario(0..2).run(async |sim| {
+        sim.tolerate_node_errors();
+        let bob = Account::default();
+        let account = bob.clone();
+        let nodes = sim.nodes(1, move |_| {
+            Ok(Setup::<i64>::new().resource("bob", account.clone()).on_event(drop).open("/store")?)
+        });
+        let node = nodes.any();
+        let stop = async || {
+            node.started().await;
+            sim.inject(Fault::Stop(node.host()));
+            node.stopped().await;
+        };
+        stop().await;
+        let files = node.files("/store").unwrap();
+        let copy: Vec<_> = files.iter().map(|file| (file, node.read_file(file).unwrap())).collect();
+        sim.heal_all();
+        nodes.retry(async |transactions| transactions.run([("bob", 5)]).await).await;
+        stop().await;
+
+        let branch = bob.await_call("prepare").to_string();
+        bob.state().prepared.insert(branch, 5);
+        for (file, bytes) in &copy {
+            node.replace_file(file, bytes).unwrap();
+        }
+        sim.heal_all();
+        node.started().await;
+        let result = node.call(async |transactions| transactions.run([("bob", 1)]).await).await;
+        assert!(!matches!(result, Ok(Ok(_))), "it has used a number again: {result:?}");
         assert_eq!((bob.count("prepare"), bob.count("abort")), (1, 0));
     });
 }

@@ -373,6 +373,8 @@ fn judge_idle<M: Main<Work, Cell: Clone>>(site: &Site<M>) {
 fn run_queue(run: &mut Run) {
     let mut nodes = Nodes::new(run.dice());
     let site = &mut nodes.coordinator;
+    // No transaction begins before the first scan.
+    while site.complete_all(&mut nodes.outside) {}
     let start = nodes.outside.now.after(SECOND);
     let class = |name: &str| vec![(site.roster.nodes[name], Work(0))];
     let crowded = class("a");
