@@ -270,7 +270,7 @@ mod manual {
     #[doc = include_str!("../docs/embed/event-loop.md")]
     mod event_loop {}
 
-    #[cfg(all(feature = "cbor", feature = "raft", feature = "driver"))]
+    #[cfg(all(feature = "raft", feature = "driver-tls"))]
     #[doc = include_str!("../docs/guides/service.md")]
     mod service {}
 

@@ -4,7 +4,8 @@
 // |---|---|
 // | `counter.rs` | the state machine |
 // | `spec.rs` | replicas in a world, and the script of their clients |
-// | `caller.rs` | the shipped client, and its properties |
+// | `caller.rs` | the parts of a client that the keyspace and the event store combine, and their properties |
+// | `remote.rs` | the shipped `Caller`, with its connection and its faults |
 // | `properties.rs` | ghost state, linearizability and the other properties |
 // | `operating.rs` | backups, recoveries and the health of a replica |
 // | `disk.rs` | a state on disk, with a model of its database |
@@ -18,6 +19,7 @@ mod disk;
 pub mod fuzz;
 mod operating;
 mod properties;
+mod remote;
 mod simulation;
 mod spec;
 mod worlds;

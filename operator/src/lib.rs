@@ -30,6 +30,8 @@ mod acceptor;
 mod backup;
 #[cfg(feature = "tls")]
 mod certificates;
+#[cfg(feature = "tls")]
+mod client_key;
 #[cfg(feature = "saga")]
 mod colocated;
 mod disk;
@@ -68,6 +70,8 @@ use self::kind::{InMemory, Kind};
 pub use backup::{Backup, Verify};
 #[cfg(feature = "tls")]
 pub use certificates::Certificates;
+#[cfg(feature = "tls")]
+pub use client_key::ClientKey;
 #[cfg(feature = "saga")]
 pub use colocated::{Colocated, ColocatedCommand, ColocatedRun};
 pub use election::ElectionTimeout;
@@ -106,6 +110,8 @@ pub enum Command<N: NodeOptions = NodeArgs> {
     #[cfg(feature = "tls")]
     Secret(Secret),
     #[cfg(feature = "tls")]
+    ClientKey(ClientKey),
+    #[cfg(feature = "tls")]
     Certificates(Certificates),
 }
 
@@ -129,6 +135,8 @@ impl<N: NodeOptions> Command<N> {
             Self::Recover(recover) => recover.run_for(kind),
             #[cfg(feature = "tls")]
             Self::Secret(secret) => secret.run(),
+            #[cfg(feature = "tls")]
+            Self::ClientKey(key) => key.run(),
             #[cfg(feature = "tls")]
             Self::Certificates(certificates) => certificates.run(),
         }

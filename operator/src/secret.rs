@@ -28,10 +28,12 @@ impl Secret {
     /// The file exists already, or cannot be written.
     pub fn run(&self) -> Result<(), Error> {
         let file = self.file.display();
-        write(&self.file).map_err(|error| match error.kind() {
-            io::ErrorKind::AlreadyExists => Error::Exists(self.file.clone()),
-            _ => cannot(format_args!("write {file}"))(error),
-        })?;
+        let mut bytes = [0; 32];
+        let random = SystemRandom::new().fill(&mut bytes);
+        random
+            .map_err(|_| io::Error::other("the system has no random numbers"))
+            .map_err(cannot(format_args!("write {file}")))?;
+        write_private(&self.file, &(bytes.map(|byte| format!("{byte:02x}")).concat() + "\n"))?;
         print(format_args!(
             "wrote a new secret to {file}. Each node of the cluster needs it as --secret-file"
         ));
@@ -39,14 +41,19 @@ impl Secret {
     }
 }
 
-fn write(path: &Path) -> io::Result<()> {
-    let mut bytes = [0; 32];
-    SystemRandom::new().fill(&mut bytes).map_err(|_| io::Error::other("the system has no random numbers"))?;
-    let line = bytes.map(|byte| format!("{byte:02x}")).concat() + "\n";
+/// Creates a file that only its owner can read.
+pub(crate) fn write_private(path: &Path, text: &str) -> Result<(), Error> {
+    write(path, text).map_err(|error| match error.kind() {
+        io::ErrorKind::AlreadyExists => Error::Exists(path.to_owned()),
+        _ => cannot(format_args!("write {}", path.display()))(error),
+    })
+}
+
+fn write(path: &Path, text: &str) -> io::Result<()> {
     let mut options = File::options();
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     let mut file = options.write(true).create_new(true).open(path)?;
-    file.write_all(line.as_bytes())?;
+    file.write_all(text.as_bytes())?;
     file.sync_all()
 }

@@ -202,7 +202,7 @@
 // | file | concern |
 // |---|---|
 // | `state_machine.rs`, `application.rs` | the trait of the application, and the form in which a replica calls it |
-// | `api.rs`, `config.rs` | requests, notices, errors, and every limit |
+// | `api.rs`, `halt.rs`, `config.rs` | requests, notices, errors, and every limit |
 // | `message.rs` | messages, and the operations in the log |
 // | `sessions.rs`, `session.rs`, `parts.rs` | the replicated state: sessions around the application's state |
 // | `applier.rs`, `codec.rs` | Raft with a state: applies entries, saves and restores snapshots |
@@ -222,7 +222,7 @@
 // | `sharing.rs`, `parcel.rs` | the groups of one host share time, memory and messages |
 // | `digest.rs` | replicas that diverge are detected, and stop answering |
 // | `disk.rs` | a state that a database keeps on disk |
-// | `client.rs` | the client: retries, sessions and command numbers |
+// | `client.rs` | the client: the choice of the node, retries, sessions and command numbers |
 
 pub(crate) mod addresses;
 pub(crate) mod allowance;
@@ -242,6 +242,7 @@ pub(crate) mod digest;
 pub(crate) mod disk;
 mod fetch;
 mod founding;
+mod halt;
 pub(crate) mod health;
 pub(crate) mod level;
 mod message;
@@ -262,10 +263,11 @@ pub(crate) mod stopping;
 pub(crate) mod table;
 pub(crate) mod watch;
 
-pub use api::{Cause, CommandNumber, Error, Halt, Notice, Request, SessionId, Status, Timer};
+pub use api::{Cause, CommandNumber, Error, Notice, Request, SessionId, Status, Timer};
 pub use archive::ARCHIVE;
 pub use codec::Encoded;
 pub use config::{Config, ConfigError, Member};
+pub use halt::Halt;
 pub use message::{Message, Operation, PageOffset, Rules, SessionLimits};
 pub use replica::Replica;
 pub use state_machine::{ActiveLevel, Data, PartOf, StateMachine};

@@ -22,6 +22,8 @@
 
 #[cfg(feature = "cbor")]
 pub(crate) mod adaptive;
+#[cfg(feature = "raft")]
+pub(crate) mod bounded;
 #[cfg(feature = "cbor")]
 mod cbor;
 pub(crate) mod checked;

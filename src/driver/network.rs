@@ -12,10 +12,12 @@ pub(super) mod options;
 pub(super) mod peer;
 pub(super) mod peers;
 mod routes;
-mod slots;
+pub(super) mod slots;
 mod stream;
 #[cfg(feature = "driver-tls")]
 pub(super) mod tls;
+#[cfg(feature = "raft")]
+pub(super) mod two_way;
 pub(super) mod undeliverable;
 
 use core::time::Duration;

@@ -324,6 +324,16 @@ impl Tasks {
     pub(super) fn join(&self) {
         block_on(self.running.until(|running| (*running == 0).then_some(())));
     }
+
+    /// Gives threads this long to end, because their process may be about to exit. Tasks on tokio may need the
+    /// caller's own thread, so we never wait for those.
+    #[cfg(feature = "raft")]
+    pub(super) fn join_briefly(&self, timeout: Duration) {
+        if_simulated!(|_| {});
+        if matches!(self.runtime, Runtime::Threads) {
+            block_for(timeout, self.running.until(|running| (*running == 0).then_some(())));
+        }
+    }
 }
 
 /// A guard that keeps a task counted in `Tasks::running` until the task returns, panics or is cancelled.

@@ -11,6 +11,7 @@
 //!
 //! | later, to | use |
 //! |---|---|
+//! | call the service from a process that is not a member | [`Service::serve_clients`], [`Client`] |
 //! | repeat a write safely | [`Session`], [`CommandGuard`] |
 //! | work only at the leader | [`Leadership`] |
 //! | monitor a node | [`Health`], [`Condition`], [`Event`] |
@@ -43,6 +44,7 @@
 
 pub(super) mod alone;
 mod backup;
+mod client;
 pub(super) mod cluster;
 mod disk;
 mod erased;
@@ -53,6 +55,7 @@ mod hosted;
 mod launch;
 mod members;
 mod node;
+mod port;
 mod prometheus;
 mod reply;
 mod router;
@@ -64,6 +67,7 @@ pub(super) mod transport;
 
 use core::fmt;
 use core::marker::PhantomData;
+use core::time::Duration;
 use std::sync::Arc;
 
 use crate::Run;
@@ -89,6 +93,7 @@ pub use crate::replicated::backup::{
     NewerSource, Progress, RecoveryPlan, RecoverySource, Restored, SourceVerdict, Stage,
 };
 pub use backup::{BackupError, BackupInfo, Salvaged};
+pub use client::{Client, ClientSetup};
 pub use cluster::Cluster;
 #[cfg(feature = "testing")]
 pub(crate) use disk::check;
@@ -101,6 +106,7 @@ pub(super) use host::{Admitted, Guard, Notes};
 pub(super) use host::{BackupBytes, BudgetRules, Tenants};
 pub use host::{GroupError, Host};
 pub use members::{Address, Location, Member};
+pub use port::ClientPort;
 pub use reply::Reply;
 pub use router::Event;
 pub use session::{CommandGuard, Session};
@@ -139,6 +145,7 @@ impl<S> Served for S where
 /// [`join`](Self::join) returns [`Halt::Panicked`](crate::replicated::Halt::Panicked) inside [`NodeError::Halted`].
 pub struct Service<S: Served> {
     node: SharedNode,
+    timeout: Option<Duration>,
     state_machine: PhantomData<fn() -> S>,
 }
 
@@ -146,7 +153,7 @@ pub struct Service<S: Served> {
 impl<S: Served> Service<S> {
     /// Applies a command at most once. Repeat it only after [`Error::NotApplied`], or use a [`Session`].
     pub fn write(&self, command: S::Command) -> Reply<S::Response> {
-        self.node().write(<S as Application>::prepare(command), None).typed()
+        self.node().write(<S as Application>::prepare(command), None, self.timeout).typed()
     }
 
     /// Applies a command of a [`Session`]. Repeat it with the same number, at any node, while the error
@@ -158,12 +165,21 @@ impl<S: Served> Service<S> {
     /// The cause `ResponseNotRetained` means that the command has run, but its response was too large or unreadable. Read the state
     /// instead. `DiskFull` is not transient, but may concern only this node: see [`Error::is_transient`].
     pub fn write_once(&self, number: CommandNumber, command: S::Command) -> Reply<S::Response> {
-        self.node().write(<S as Application>::prepare(command), Some(number)).typed()
+        self.node().write(<S as Application>::prepare(command), Some(number), self.timeout).typed()
     }
 
     /// A linearizable read: it sees every write that has finished at any node.
     pub fn read(&self, query: S::Query) -> Reply<S::Answer> {
-        self.exchange(query, Node::read)
+        self.exchange(query, |node, exchange| node.read_within(exchange, self.timeout))
+    }
+
+    /// A clone whose [`write`](Self::write), [`write_once`](Self::write_once) and [`read`](Self::read) fail after `timeout`,
+    /// instead of after `request_timeout`. The failure is up to one `retry_interval` late, 250 ms by default.
+    ///
+    /// The node does not begin a request whose time is up. A write that it had already sent fails as [`Error::Unknown`].
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        Self { timeout: Some(timeout), ..self.clone() }
     }
 
     /// A stale read of this node's state, which may be of any age. It needs no other node.
@@ -226,13 +242,13 @@ impl<S: Served> Service<S> {
         self.node().handle.drain()
     }
 
-    fn exchange(&self, query: S::Query, read: fn(&Node, AnyValue) -> Untyped) -> Reply<S::Answer> {
-        let exchange = Box::new(Exchange::<S> { query: Some(query), answer: None });
+    fn exchange(&self, query: S::Query, read: impl FnOnce(&Node, AnyValue) -> Untyped) -> Reply<S::Answer> {
+        let exchange = Box::new(Exchange::<S> { query: Some(query), answer: None, meter: None });
         read(self.node(), exchange).converted(|value| value.downcast::<Exchange<S>>()?.answer.map(Ok))
     }
 
     const fn new(node: SharedNode) -> Self {
-        Self { node, state_machine: PhantomData }
+        Self { node, timeout: None, state_machine: PhantomData }
     }
 
     fn node(&self) -> &Node {
@@ -355,7 +371,7 @@ impl<S: Served> RunningNode for Service<S> {
 
 impl<S: Served> Clone for Service<S> {
     fn clone(&self) -> Self {
-        Self::new(Arc::clone(&self.node))
+        Self { timeout: self.timeout, ..Self::new(Arc::clone(&self.node)) }
     }
 }
 

@@ -2,8 +2,8 @@
 
 use quorate::events::{EventCommand, EventLog, EventResponse};
 use quorate::internal::events::{Call, Next, Outcome, Stepped, attempts_of};
+use quorate::internal::replicated::client::Attempts;
 use quorate::raft::Index;
-use quorate::replicated::client::Attempts;
 use quorate::replicated::{Cause, Error};
 use quorate_check::state_machine::{Client, Model, Reply};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate::id::{NodeId, RequestId};
-use quorate::replicated::client::{Attempts, SessionClient, SessionWrite, WriteStep};
+use quorate::internal::replicated::client::{Attempts, SessionClient, SessionWrite, WriteStep};
 use quorate::replicated::{Cause, Error};
 use quorate::time::Time;
 use quorate_check::simulate::to_usize;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate::id::{Permute, RequestId};
 use quorate::raft::{Index, Term};
 use quorate::replicated::{CommandNumber, SessionId, StateMachine};
+use quorate::time::Time;
 use serde::{Deserialize, Serialize};
 
 use super::Request;
@@ -39,6 +40,13 @@ pub enum Increment {
     SealedAt(Index),
     /// Only in a snapshot: the timeout.
     Timeout(bool, u16),
+    /// The write of a remote client's call with this number. Fuzzers draw neither it nor the next variant, so their
+    /// corpus keeps its meaning.
+    #[arbitrary(skip)]
+    Remote(RequestId),
+    /// A write with this deadline.
+    #[arbitrary(skip)]
+    Before(RequestId, Time),
 }
 
 /// What a counter has besides its increments.
@@ -142,6 +150,8 @@ pub(super) const fn write_plain(id: RequestId, command: Increment) -> Request {
 pub(super) const fn id_of(request: &Request) -> Option<RequestId> {
     match request {
         Request::Write { id, .. }
+        | Request::WriteBefore { id, .. }
+        | Request::ReadBefore { id, .. }
         | Request::WriteInTerm { id, .. }
         | Request::ReadPage { id, .. }
         | Request::Read { id, .. }

@@ -3,6 +3,7 @@
 //! There is no target for the state in memory, which has no decoder. Arbitrary snapshots arrive in messages and on disks.
 
 mod backup;
+mod clients;
 mod monitor;
 mod service;
 
@@ -21,6 +22,7 @@ use quorate_check::fuzz::{self, Outcome, Subject, Target, world_from_bytes};
 use quorate_check::world::Limits;
 
 pub use backup::backup;
+pub use clients::clients;
 pub use service::cluster;
 
 /// The fuzz targets of this module.
@@ -30,6 +32,7 @@ pub fn targets() -> &'static [Target] {
     &[
         ("node_cluster", cluster),
         ("replicated_backup", backup),
+        ("replicated_clients", clients),
         ("replicated_data", fuzz::data::<OneReplica>),
         ("replicated_recovery", |bytes| fuzz::recovery::<OneReplica>(bytes).map(u64::from)),
         ("replicated_step", |bytes| fuzz::steps::<OneReplica>(bytes).map(u64::from)),

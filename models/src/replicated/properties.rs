@@ -18,6 +18,7 @@ use super::caller::{CLIENT_NUMBERS, CLIENT_ONCE, CLIENT_VERDICT, Caller};
 use super::counter::{id_of, page};
 use super::disk::promises::{PROMISES, Promises};
 use super::operating::{self, FRESH, READY, RECOVERED, RESTORED};
+use super::remote::{REMOTE_RESULTS, RemoteClient};
 use super::{Increment, Node, Notice, ReplicatedSpec, Request};
 use quorate_check::simulate::to_usize;
 use quorate_check::spec::{Event, Observation, Property, ensure};
@@ -34,6 +35,7 @@ const ANSWERED: &str = "a request is pending until its only answer";
 const LOG_TIME: &str = "a leader adds only the time for which it has led";
 const NOT_EARLY: &str = "an advance adds only the time since the advance before it";
 const IN_TERM: &str = "a write for one leadership is appended only in its term";
+const IN_TIME: &str = "no node proposes a write after its deadline";
 const COVERED: &str = "a durable snapshot has all pages that it covers";
 const PAGES: &str = "a sealed page reads back as written";
 const INVARIANTS: &str = "a node's own invariants";
@@ -76,6 +78,8 @@ pub struct History {
     /// The shipped client, in the worlds that have commands for it. They use no symmetry.
     #[permute(skip)]
     pub(super) caller: Option<Box<Caller>>,
+    #[permute(skip)]
+    pub(super) remote: Option<Box<RemoteClient>>,
 }
 
 /// The highest numbers that a client has sent.
@@ -128,6 +132,8 @@ pub(super) enum Goal {
     SavedAnew,
     Repeated,
     Shed,
+    Overdue,
+    RetryExpires,
 }
 
 pub(super) fn all(spec: &ReplicatedSpec) -> Vec<Property<ReplicatedSpec>> {
@@ -158,6 +164,8 @@ pub(super) fn all(spec: &ReplicatedSpec) -> Vec<Property<ReplicatedSpec>> {
         SavedAnew => "a snapshot replaces one with the same index",
         Repeated => "an applied probe causes a second forward",
         Shed => "a write times out in the queue of a leader",
+        Overdue => "a write fails at its deadline",
+        RetryExpires => "a retry of a client finds its session expired",
         RetrySucceeds => "a client succeeds after an unknown outcome",
     });
     let agree = Property::always("replicas at one index have the same sessions and version", replicas_agree);
@@ -167,7 +175,7 @@ pub(super) fn all(spec: &ReplicatedSpec) -> Vec<Property<ReplicatedSpec>> {
 
 /// The observed properties, each with whether the requests and the checks of `spec` can violate it.
 fn observed(spec: &ReplicatedSpec) -> Vec<(bool, &'static str)> {
-    use super::spec::Call::{DamagedEntry, InFirstTerm, Read, ReadCaughtUp, Seal};
+    use super::spec::Call::{DamagedEntry, InFirstTerm, Read, ReadCaughtUp, Seal, Urgent};
     // A simulation has no script, and draws its requests.
     let is_drawn = spec.script.is_empty();
     let has = |is_it: fn(&super::spec::Call) -> bool| spec.script.iter().any(|(_, call)| is_it(call));
@@ -193,8 +201,10 @@ fn observed(spec: &ReplicatedSpec) -> Vec<(bool, &'static str)> {
         (spec.checks_backups, FRESH),
         (spec.checks_health, READY),
         (has_client, CLIENT_ONCE),
-        (has_client, CLIENT_VERDICT),
-        (has_client, CLIENT_NUMBERS),
+        (has_client || spec.remote.is_some(), CLIENT_VERDICT),
+        (has_client || spec.remote.is_some(), CLIENT_NUMBERS),
+        (spec.remote.is_some(), REMOTE_RESULTS),
+        (has(|call| matches!(call, Urgent)), IN_TIME),
     ];
     always.map(|name| (true, name)).into_iter().chain(others).collect()
 }
@@ -235,7 +245,11 @@ fn check_budget(spec: &ReplicatedSpec, seen: &Seen<'_>) -> Checked {
 }
 
 const fn asked(increment: &Increment) -> Asked {
-    if matches!(increment, Increment::Numbered(..)) { Asked::Attempt } else { Asked::Write }
+    if matches!(increment, Increment::Numbered(..) | Increment::Remote(_)) {
+        Asked::Attempt
+    } else {
+        Asked::Write
+    }
 }
 
 impl History {
@@ -251,6 +265,7 @@ impl History {
         self.on_archive(seen)?;
         self.on_damage(seen)?;
         self.drive_caller(spec, seen)?;
+        self.drive_remote(spec, seen)?;
         check_level(spec, seen.after)?;
         check_id_offset(spec, seen.after)?;
         self.reached.extend(spec.goals.iter().filter(|goal| goal.is_reached_by_step(seen)));
@@ -324,6 +339,28 @@ impl History {
         caller.check(&self.order)
     }
 
+    fn drive_remote(&mut self, spec: &ReplicatedSpec, seen: &Seen<'_>) -> Checked {
+        let Some(script) = &spec.remote else { return Ok(()) };
+        let new = || Box::new(RemoteClient::new(script, spec.config.raft.voters.len(), spec.config.sessions));
+        let remote = self.remote.get_or_insert_with(new);
+        match seen.event {
+            Event::Requested(request) => remote.on_request(seen.node, request, self.order.len()),
+            Event::Recovered => remote.on_recovered(seen.node),
+            _ => {}
+        }
+        for output in seen.outputs {
+            let Output::Notify(notice) = output else { continue };
+            remote.on_notice(seen.node, notice);
+        }
+        remote.settle(&self.order)?;
+        self.reached.extend(spec.goals.iter().filter(|goal| match goal {
+            Goal::RetrySucceeds => remote.has_retried_to(Ok(())),
+            Goal::RetryExpires => remote.has_retried_to(Err(Error::Unknown(Cause::SessionExpired))),
+            _ => false,
+        }));
+        Ok(())
+    }
+
     fn on_recovered(&mut self, spec: &ReplicatedSpec, recovered: NodeId) {
         self.calls.retain(|(node, _), _| *node != recovered);
         if spec.script.iter().any(|(_, call)| matches!(call, super::spec::Call::ReadCaughtUp)) {
@@ -340,7 +377,9 @@ impl History {
             client.acknowledged = client.acknowledged.max(sent.acknowledged);
         }
         let call = match request {
-            Request::Write { command, .. } | Request::WriteInTerm { command, .. } => Call::Write(*command),
+            Request::Write { command, .. }
+            | Request::WriteBefore { command, .. }
+            | Request::WriteInTerm { command, .. } => Call::Write(*command),
             Request::ReadPage { page, .. } => {
                 seen.before.state().1.sealed.get(to_usize(*page)).copied().map_or(Call::Other, Call::Page)
             }
@@ -431,6 +470,8 @@ impl History {
                 self.sessions.get(&session).is_some_and(|client| number < client.acknowledged),
                 RETAINED,
             ),
+            // An attempt can outlive its call. `remote.rs` checks that no open call gets this error.
+            (Error::Unknown(Cause::Acknowledged), Increment::Remote(_)) => Ok(()),
             (Error::Unknown(cause), _) => ensure(cause != Cause::Acknowledged, RETAINED),
         }
     }
@@ -466,6 +507,10 @@ impl History {
                     let is_late =
                         matches!(command.decode(), Some(Increment::InTerm(_, term)) if term != raft.term());
                     ensure(!is_late, IN_TERM)?;
+                    ensure(
+                        !matches!(command.decode(), Some(Increment::Before(_, at)) if at <= now),
+                        IN_TIME,
+                    )?;
                 }
                 _ => {}
             }
@@ -523,9 +568,11 @@ impl Goal {
             | Self::TimedOut
             | Self::DoubtRemains
             | Self::RetrySucceeds
+            | Self::RetryExpires
             | Self::SavedAnew
             | Self::Repeated => false,
             Self::Shed => node.leadership().is_some() && fails(Error::NotApplied(Cause::TimedOut)),
+            Self::Overdue => fails(Error::NotApplied(Cause::TimedOut)),
             Self::Upgraded => node.status().version > 0,
             Self::TransferTimedOut => fails(Error::Unknown(Cause::Refused(Refusal::TimedOut))),
         }

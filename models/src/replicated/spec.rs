@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::caller::Kind;
 use super::counter::{write, write_in_term, write_plain};
 use super::properties::{self, Goal};
+use super::remote::RemoteScript;
 use super::{History, Increment, Node, Request};
 use crate::raft::{is_stale_reply, lose_spare_vote};
 use crate::waivers;
@@ -32,6 +33,9 @@ pub struct ReplicatedSpec {
     /// The commands of the shipped client, which begins after the script.
     #[serde(default)]
     pub(super) commands: Vec<Kind>,
+    /// The remote client, which begins after the script.
+    #[serde(default)]
+    pub(super) remote: Option<RemoteScript>,
     /// The timers that expire, each with its node. `None`: all of them.
     pub(super) timers: Option<Vec<(u64, Timer)>>,
     /// The node that still runs the previous release.
@@ -85,6 +89,9 @@ pub(super) enum Call {
     /// A release of the latest session. Fuzzers do not draw it, so their corpus retains its meaning.
     #[arbitrary(skip)]
     Release,
+    /// A write whose deadline is the next tick.
+    #[arbitrary(skip)]
+    Urgent,
 }
 
 impl ReplicatedSpec {
@@ -102,6 +109,7 @@ impl ReplicatedSpec {
             script: Vec::new(),
             prepared: 0,
             commands: Vec::new(),
+            remote: None,
             timers: None,
             outdated: None,
             outdated_level: 0,
@@ -148,6 +156,9 @@ impl Spec for ReplicatedSpec {
         if let Some(caller) = history.caller.as_ref().filter(|_| history.requests >= self.script.len()) {
             return requests.extend(caller.offers(node));
         }
+        if let Some(remote) = history.remote.as_ref().filter(|_| history.requests >= self.script.len()) {
+            return requests.extend(remote.offers(node, history.requests < self.prepared));
+        }
         let Some((_, call)) = self.script.get(history.requests).filter(|(at, _)| *at == node.0) else {
             return;
         };
@@ -164,6 +175,10 @@ impl Spec for ReplicatedSpec {
                 )
             }),
             Call::Release => history.sessions.keys().next_back().copied().map(Request::ReleaseSession),
+            Call::Urgent => world.node(node).map(|state| {
+                let deadline = state.now.after(Duration::from_nanos(1));
+                write_plain(id, Increment::Before(id, deadline)).with_deadline(deadline)
+            }),
             Call::InFirstTerm => Some(write_in_term(id, raft::Term(1))),
             Call::Seal => Some(write_plain(id, Increment::Sealing(id))),
             Call::ReadPage(page) => Some(Request::ReadPage { id, page: page.into() }),

@@ -6,6 +6,7 @@ use quorate::replicated::Timer::{self, Clock, Deadline, Fetch, Raft, Retry, Work
 
 use super::caller::Kind;
 use super::properties::Goal;
+use super::remote::{RemoteCall, RemoteScript};
 use super::spec::Call::{self, Open, Read, ReadPage, Seal, Write};
 use super::{ReplicatedSpec, disk};
 use quorate_check::check::{Level, Protocol, by_level};
@@ -26,6 +27,14 @@ pub fn protocol() -> Protocol {
             .world("session-release", "a released session that a snapshot retains", session_release)
             .world("client-retries", "the shipped client at a node that crashes, and is full", client_retries)
             .world("client-session", "the shipped client with two numbered commands", client_session)
+            .world("remote-failover", "a remote client whose cut connection still delivers", remote_failover)
+            .world(
+                "remote-deadline",
+                "a remote client that gives up, at a node that crashes",
+                remote_deadline,
+            )
+            .world("remote-expiry", "a remote client that restarts, and whose session expires", remote_expiry)
+            .world("request-deadline", "a write whose deadline passes before an election", request_deadline)
             .world("forward", "forwards that are lost, duplicated and reordered", forward)
             .world("forward-probe", "a forward that its probe overtakes, or finds lost", forward_probe)
             .world("overload", "writes that queue behind a slow one, and may time out", overload)
@@ -140,6 +149,41 @@ fn client_session(level: Level) -> Bounded {
     let spec = scripted(1, &[(0, Read)], &[], Goal::RetrySucceeds).bounded(2, 7, &[(0, Clock)]);
     let ticks = Some(by_level(level, 0, 1, 2));
     (ReplicatedSpec { commands: vec![Kind::Numbered; 2], ..spec }, Limits { ticks, ..limits(level, 1, 0) })
+}
+
+/// The prologue makes the first write, which takes three requests: its call, its session and its attempt.
+fn remote_failover(level: Level) -> Bounded {
+    let calls = [vec![RemoteCall::Write; by_level(level, 2, 2, 3)], vec![RemoteCall::Read]].concat();
+    let remote = Some(RemoteScript { calls, cuts: by_level(level, 1, 2, 2), ..RemoteScript::default() });
+    let spec = scripted(2, &[(0, Read)], &[], Goal::RetrySucceeds).bounded(1, by_level(level, 5, 6, 7), &[]);
+    (ReplicatedSpec { remote, prepared: spec.prepared + 3, ..spec }, limits(level, 0, 0))
+}
+
+fn remote_deadline(level: Level) -> Bounded {
+    let calls = vec![RemoteCall::Write; 2];
+    let remote = Some(RemoteScript { calls, cuts: by_level(level, 0, 1, 1), deadlines: 1, restarts: 0 });
+    let spec = scripted(1, &[(0, Read)], &[], Goal::RetrySucceeds).bounded(2, 6, &[]);
+    (ReplicatedSpec { remote, ..spec }, limits(level, 1, 0))
+}
+
+/// The prologue is that of [`remote_failover`].
+fn remote_expiry(level: Level) -> Bounded {
+    let calls = vec![RemoteCall::Write; 3];
+    let remote = Some(RemoteScript { calls, cuts: 1, deadlines: 0, restarts: 1 });
+    let spec = scripted(1, &[(0, Read)], &[], Goal::RetryExpires).bounded(
+        1,
+        by_level(level, 6, 7, 8),
+        &[(0, Clock)],
+    );
+    let limits = Limits { ticks: Some(2), ..limits(level, 0, 0) };
+    (ReplicatedSpec { remote, prepared: spec.prepared + 3, ..spec }, limits)
+}
+
+/// The retry timer must not expire. In a world it can do so while the clock stands still, and a request would then
+/// grow older without limit.
+fn request_deadline(level: Level) -> Bounded {
+    let spec = scripted(1, &[(0, Read)], &[(0, Call::Urgent), (0, Call::Urgent)], Goal::Overdue);
+    (spec.bounded(2, 5, &[]), Limits { ticks: Some(by_level(level, 1, 2, 2)), ..limits(level, 1, 0) })
 }
 
 fn forward(level: Level) -> Bounded {

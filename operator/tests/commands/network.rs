@@ -1,9 +1,13 @@
-//! The command `secret`, and the options that protect a node's ports.
+//! The commands `secret` and `client-key`, and the options that protect a node's ports.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use clap::{CommandFactory, Parser};
+use quorate::driver::service::ClientSetup;
+use quorate::id::ClusterId;
+use quorate::raft::Index;
+use quorate::replicated::StateMachine;
 use quorate_operator::{NodeArgs, NodeOptions};
 
 use crate::cluster::{Cluster, assert_contains};
@@ -37,6 +41,42 @@ fn a_new_secret_is_private_and_admits_only_its_holders() {
     cluster.options.insert(2, cluster.options[&2].replace("@ours", "@theirs"));
     cluster.start(2);
     example_support::wait("a report", || cluster.processes.log(2).contains("same secret file").then_some(()));
+}
+
+#[test]
+fn a_client_key_is_private_and_fits_only_its_cluster() {
+    let cluster = Cluster::empty();
+    cluster.succeeds("secret @ours");
+    cluster.fails("client-key --secret-file @missing @key", "missing");
+    let printed = cluster.succeeds("client-key --secret-file @ours --cluster 7 @key");
+    assert!(!printed.contains("PRIVATE KEY"));
+    assert_eq!(fs::metadata(cluster.path("key")).unwrap().permissions().mode() & 0o777, 0o600);
+    cluster.fails("client-key --secret-file @ours @key", "never overwritten");
+
+    let start = |id| {
+        ClientSetup::new(ClusterId(id), ["127.0.0.1:1"]).with_key_file(cluster.path("key")).start::<Idle>()
+    };
+    start(7).unwrap();
+    assert_contains(&start(1).unwrap_err().to_string(), "client.cluster-1");
+}
+
+/// A client connects only at its first call, so this needs no node.
+#[derive(Default)]
+struct Idle;
+
+impl StateMachine for Idle {
+    type Command = ();
+    type Response = ();
+    type Query = ();
+    type Answer = ();
+    type Snapshot = [(); 0];
+
+    fn apply(&mut self, _: Index, (): ()) {}
+    fn query(&self, (): ()) {}
+    fn snapshot(&self) -> [(); 0] {
+        []
+    }
+    fn restore(&mut self, (): ()) {}
 }
 
 /// No machine can bind 192.0.2.1, so a node that passes the rule fails at the next step.

@@ -11,6 +11,16 @@ pub mod disk {
     };
 }
 
+/// The parts of a client, and the protocol between the driver's client and a node.
+pub mod client {
+    pub use crate::replicated::client::attempts::Attempts;
+    pub use crate::replicated::client::numbers::{CommandNumbers, SessionEnd};
+    pub use crate::replicated::client::protocol::*;
+    pub use crate::replicated::client::schedule::{RetrySchedule, RetryTiming};
+    pub use crate::replicated::client::session::{SessionClient, SessionWrite, WriteStep};
+    pub use crate::replicated::client::share::ClientShare;
+}
+
 pub use crate::replicated::addresses::{AddressBook, PeerChange, Place};
 pub use crate::replicated::allowance::HostSpace;
 pub use crate::replicated::application::{

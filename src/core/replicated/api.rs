@@ -5,18 +5,19 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::Operation;
+use super::{Halt, Operation};
 use crate::Run;
 use crate::id::{LogId, NodeId, RequestId, id, no_nodes_inside};
 use crate::raft::{self, Index, MemberChange, Position, Term};
 use crate::retryable::Retryable;
+use crate::time::Time;
 
 id!(
     /// A client session: the index of the entry that opened it, plus the cluster's [id offset](super::ActiveLevel::id_offset).
     SessionId(u64),
     "session-"
 );
-no_nodes_inside!(SessionId, CommandNumber, Halt);
+no_nodes_inside!(SessionId, CommandNumber);
 
 /// Identifies a command in a session. All attempts of a command have the same session and number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -145,6 +146,51 @@ pub enum Request<C, Q> {
         /// The index in that log.
         index: u64,
     },
+    /// A [`Write`](Self::Write) [with a deadline](Self::with_deadline).
+    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
+    WriteBefore {
+        /// Correlates the answer.
+        id: RequestId,
+        /// The command.
+        command: C,
+        /// As in `Write`.
+        number: Option<CommandNumber>,
+        /// A time on this node's clock.
+        deadline: Time,
+    },
+    /// A [`Read`](Self::Read) [with a deadline](Self::with_deadline).
+    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
+    ReadBefore {
+        /// Correlates the answer.
+        id: RequestId,
+        /// The query.
+        query: Q,
+        /// A time on this node's clock.
+        deadline: Time,
+    },
+}
+
+impl<C, Q> Request<C, Q> {
+    /// Gives a `Write` or a `Read` a deadline on the node's clock, in place of
+    /// [`request_timeout`](super::Config::request_timeout). Other requests are returned unchanged.
+    ///
+    /// The node never begins the request after its deadline, and fails it within one `retry_interval`. A write that
+    /// was already proposed or forwarded cannot be recalled, so it stays pending for at least `request_timeout`.
+    #[must_use]
+    pub fn with_deadline(self, deadline: Time) -> Self {
+        match self {
+            Self::Write { id, command, number } => Self::WriteBefore { id, command, number, deadline },
+            Self::Read { id, query } => Self::ReadBefore { id, query, deadline },
+            request => request,
+        }
+    }
+
+    pub(super) const fn deadline(&self) -> Option<Time> {
+        match self {
+            Self::WriteBefore { deadline, .. } | Self::ReadBefore { deadline, .. } => Some(*deadline),
+            _ => None,
+        }
+    }
 }
 
 /// A notice to the application, with responses `R` and answers `A`.
@@ -313,6 +359,10 @@ pub enum Error {
 /// | `SessionFull` | an old command of the session is unfinished | drop its `CommandGuard`, or call `finish` |
 /// | `TooManySessions` | `max_sessions` are open | use one session for each client, and not for each request |
 /// | `ResponseNotRetained` | the command has run, but its response is gone | read the state |
+/// | `Unreachable` | no node in a client's list is reachable and ready | check the addresses, and `health()` of the nodes |
+/// | `Rejected` | the nodes do not accept this client | read the reason on its standard error |
+/// | `Unreadable` | client and node have different types | upgrade the nodes before the clients |
+/// | `AnswerTooLarge` | the answer to a client exceeds 8 MiB | split the query |
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
@@ -357,41 +407,19 @@ pub enum Cause {
     DamagedPage(u64),
     /// This node's state has [diverged](super#divergence) from that of a majority.
     Diverged,
-}
-
-/// Why a replica has stopped.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
-#[non_exhaustive]
-pub enum Halt {
-    /// The cluster has switched to this version, which this node does not support.
-    UnsupportedVersion(u32),
-    /// The command at this index cannot be decoded, usually because its type has [changed](crate::wire::Encoding).
-    UnreadableCommand(Index),
-    /// The snapshot up to this index cannot be decoded, usually because the type of its parts has changed.
-    UnreadableSnapshot(Index),
-    /// The cluster has switched to this [level](super::Rules::level), which this node does not support.
-    UnsupportedLevel(u32),
-    /// The state machine has panicked in the entry at this index. The entry is never skipped: each start applies it again.
-    Panicked(Index),
-    /// The [archive](super#the-archive) has this many pages. They differ from those of the state or of the leader, or the snapshot
-    /// covers more.
-    ArchiveMismatch(u64),
-    /// The disk cannot read the entry at this index, or the snapshot up to it, and the state in memory lacks it.
-    Damaged(Index),
-    /// A call of a state on disk has failed. Its data have the entries up to this index, and a restart continues there.
-    StateFailed(Index),
-    /// A state on disk lacks entries up to this index, which the log no longer has. It was deleted or replaced by an older one, or
-    /// its `sync` does not make it durable.
-    StateBehind(Index),
-    /// A state on disk has the entry at this index, and the cluster's log does not. The stores were replaced by older ones.
-    StateAhead(Index),
-    /// The stamp of a state on disk is damaged, or that of another cluster.
-    ForeignState,
-    /// The log or the snapshot has this version, which is below [`MIN_VERSION`](super::StateMachine::MIN_VERSION).
-    RetiredVersion(u32),
-    /// The values of a shard that has moved into this group cannot be decoded, usually because their type has changed.
-    UnreadableShard,
+    /// No node in the list of a [client](super::client) is reachable and ready.
+    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
+    Unreachable,
+    /// The nodes do not accept a client's key, cluster id or [`APPLICATION`](super::StateMachine::APPLICATION).
+    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
+    Rejected,
+    /// The node cannot read a client's command or query, or the client cannot read the answer. The value nests too
+    /// deeply, does not read back as written, or has a field or a variant that the reader's release lacks.
+    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
+    Unreadable,
+    /// The answer to a client's query exceeds 8 MiB.
+    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
+    AnswerTooLarge,
 }
 
 /// The timers of a replica.
@@ -441,6 +469,7 @@ impl Error {
             | Cause::SessionFull
             | Cause::TooManySessions
             | Cause::Diverged
+            | Cause::Unreachable
             | Cause::Stopped => true,
             Cause::NotEncodable
             | Cause::SessionExpired
@@ -450,6 +479,9 @@ impl Error {
             | Cause::LeadershipEnded
             | Cause::NoSuchPage(_)
             | Cause::DamagedPage(_)
+            | Cause::Rejected
+            | Cause::Unreadable
+            | Cause::AnswerTooLarge
             | Cause::QueryPanicked => false,
         }
     }
@@ -479,6 +511,10 @@ impl Cause {
             Self::NoSuchPage(_) => "no_such_page",
             Self::DamagedPage(_) => "damaged_page",
             Self::Diverged => "diverged",
+            Self::Unreachable => "unreachable",
+            Self::Rejected => "rejected",
+            Self::Unreadable => "unreadable",
+            Self::AnswerTooLarge => "answer_too_large",
         }
     }
 }
@@ -508,7 +544,7 @@ impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::TimedOut => "no result within request_timeout: check that this node reaches a majority, and is not overloaded",
-            Self::Full => "max_pending_requests or max_pending_bytes is reached: try again later",
+            Self::Full => "max_pending_requests, max_pending_bytes or a limit for clients is reached: try again later",
             Self::Refused(refusal) => return refusal.fmt(f),
             Self::Replaced => "the leader changed, and another entry was committed instead: try again",
             Self::NotEncodable => {
@@ -540,6 +576,13 @@ impl fmt::Display for Cause {
                 return write!(f, "page {page} of the archive is damaged at this node: use another node, and replace this one");
             }
             Self::Diverged => "this node's state differs from that of a majority: use another node, and see this one's health",
+            Self::Unreachable => "no node is reachable and ready: check the addresses, and that a majority runs",
+            Self::Rejected => "the nodes reject this client: check its key, its cluster id and its state machine",
+            Self::Unreadable => {
+                "the value nests over 64 levels deep, or does not fit the reader's type: upgrade the nodes before \
+                 their clients, and check that ENCODING can read the type"
+            }
+            Self::AnswerTooLarge => "the answer exceeds 8 MiB: split the query",
             Self::QueryPanicked => "the query has panicked: correct the state machine",
             Self::NeedsLevel(level) => {
                 return write!(f, "ENCODING needs level {level}: upgrade and start all members first");
@@ -547,64 +590,3 @@ impl fmt::Display for Cause {
         })
     }
 }
-
-impl fmt::Display for Halt {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::UnsupportedVersion(version) => {
-                write!(
-                    f,
-                    "the cluster runs version {version}: start a release that supports it, or raise max_version"
-                )
-            }
-            Self::UnsupportedLevel(level) => {
-                write!(f, "the cluster runs level {level}: upgrade quorate, or raise max_level")
-            }
-            Self::Panicked(index) => {
-                write!(f, "the state machine panicked in the entry at {index}: start a corrected release")
-            }
-            Self::ArchiveMismatch(pages) => write!(
-                f,
-                "the archive of {pages} pages is incomplete or differs: make take_page deterministic, and replace this node"
-            ),
-            Self::Damaged(index) => {
-                write!(
-                    f,
-                    "the store is damaged at {index}, which this node has not applied: replace the node"
-                )
-            }
-            Self::StateFailed(index) => {
-                write!(f, "the state on disk has failed after {index}: remove the cause, and start the node again")
-            }
-            Self::StateBehind(index) => write!(
-                f,
-                "the state on disk lacks entries up to {index}, which the log no longer has: replace this node, and check that `sync` is durable"
-            ),
-            Self::StateAhead(index) => write!(
-                f,
-                "the state on disk has the entry at {index}, which the cluster's log lacks: stop all nodes, and recover from this one"
-            ),
-            Self::ForeignState => f.write_str(
-                "the stamp of the state on disk is damaged, or of another cluster: restore this node's own files, or replace it",
-            ),
-            Self::UnreadableCommand(index) => write!(f, "the command at {index} does not fit the type `Command`: {UNDO_CHANGE}"),
-            Self::UnreadableSnapshot(index) => {
-                write!(f, "the snapshot up to {index} does not fit the type `Snapshot`: {UNDO_CHANGE}")
-            }
-            Self::UnreadableShard => {
-                write!(f, "a shard that has moved here does not fit the type `Keyed::Value`: {UNDO_CHANGE}")
-            }
-            Self::RetiredVersion(version) => write!(
-                f,
-                "the stored data have version {version}, which is below MIN_VERSION: run a release that implements it, until \
-                 a later version is active and this node has saved a snapshot"
-            ),
-        }
-    }
-}
-
-/// The remedy for a stored value that cannot be decoded.
-const UNDO_CHANGE: &str = "start the release that wrote it, or undo the change of the type. Add variants at the end, and keep \
-                           old names with #[serde(rename)]";
-
-impl core::error::Error for Halt {}

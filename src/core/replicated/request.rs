@@ -3,7 +3,8 @@
 //! | file | concern |
 //! |---|---|
 //! | `pending.rs` | the table of unanswered requests |
-//! | `dispatch.rs` | requests are admitted, proposed or forwarded, and time out |
+//! | `dispatch.rs` | requests are admitted, proposed or forwarded, and retried |
+//! | `deadline.rs` | requests time out |
 //! | `probe.rs` | a write is repeated once the log shows that it was lost |
 //! | `window.rs` | under overload, writes wait at their node |
 //! | `answer.rs` | applied entries answer requests |
@@ -12,6 +13,7 @@
 
 mod answer;
 mod catch_up;
+mod deadline;
 pub(super) mod dispatch;
 pub(super) mod pending;
 pub(super) mod probe;

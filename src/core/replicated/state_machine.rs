@@ -53,7 +53,7 @@ pub trait StateMachine: Default {
     type Command: Data;
     /// The result of a command. Sessions retain it for retries.
     type Response: Data + Clone;
-    /// A question about the state. It never leaves its node.
+    /// A question about the state. It needs serde only if the service has [clients](super::client) in other processes.
     type Query;
     /// The result of a query.
     type Answer;

@@ -8,7 +8,7 @@ use super::key::Span;
 use super::map::Update;
 use super::{Key, Layout, LayoutUpdate, Refusal, Route};
 use crate::id::GroupId;
-use crate::replicated::client::CommandNumbers;
+use crate::replicated::client::numbers::CommandNumbers;
 use crate::replicated::{CommandNumber, SessionId};
 
 /// The maximum number of redirects that a router remembers until its layout catches up with them.

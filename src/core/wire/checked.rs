@@ -17,7 +17,7 @@ pub(super) const MARK: u8 = 0xCC;
 const CHECKSUM_BYTES: usize = size_of::<u64>();
 
 /// Encodes `value`, without checking that it reads back.
-pub(super) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, EncodeError> {
+pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, EncodeError> {
     let mut bytes = Vec::with_capacity(128);
     // Postcard begins with its version byte. Together with this padding, it leaves space for the header.
     bytes.extend([MARK; CHECKSUM_BYTES]);
@@ -29,8 +29,16 @@ pub(super) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, EncodeError> {
 
 /// Decodes the bytes that follow [`MARK`].
 pub(super) fn decode<T: Serialize + DeserializeOwned>(stored: &[u8]) -> Result<T, DecodeError> {
+    decode_with(stored, super::decode_body)
+}
+
+/// As [`decode`], with another decoder for the postcard.
+pub(super) fn decode_with<T: Serialize>(
+    stored: &[u8],
+    decode_body: impl FnOnce(&[u8]) -> Result<T, DecodeError>,
+) -> Result<T, DecodeError> {
     let (checksum, body) = stored.split_first_chunk().ok_or(DecodeError::Truncated)?;
-    let value = super::decode_body(body)?;
+    let value = decode_body(body)?;
     let is_intact = fingerprint::of_layout(&value) == Some(u64::from_le_bytes(*checksum));
     if is_intact { Ok(value) } else { Err(DecodeError::Lossy) }
 }

@@ -1,10 +1,10 @@
-//! Retries one request. The pure [client](crate::replicated::client) decides whether and when to retry, and
-//! this file does the sleeping.
+//! Retries one request. The pure [`RetrySchedule`] decides whether and when to retry, and this file does the
+//! sleeping.
 
 use std::sync::Arc;
 
 use crate::driver::runtime::Executor;
-use crate::replicated::client::{Attempts, RetrySchedule, RetryTiming};
+use crate::internal::replicated::client::{Attempts, RetrySchedule, RetryTiming};
 use crate::replicated::{Cause, Error};
 
 /// Repeats `attempt` until it succeeds, `attempts` forbids another one, the time is up, or the executor is closed.

@@ -20,7 +20,7 @@ use crate::driver::runtime::monitor::{Monitor, block_for};
 use crate::driver::runtime::{Executor, OnDrop, Runtime, Sleep};
 use crate::driver::service::{BackupError, Condition, Restored, Service, Setup, alone};
 use crate::internal::coordination::RenewalQueue;
-use crate::replicated::client::SessionClient;
+use crate::internal::replicated::client::SessionClient;
 use crate::time::Time;
 
 /// For a node that wraps an existing service, both the retry timeout and the longest idle time of a session.

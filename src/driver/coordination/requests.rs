@@ -9,8 +9,8 @@ use crate::coordination::keyspace::{Answer, Command, Outcome, Query};
 use crate::driver::adapter::retry::retry;
 use crate::driver::runtime::{lock, random};
 use crate::internal::coordination::{PutWindow, STOPPED, check_depth, needs_lease_id, with_lease_id};
+use crate::internal::replicated::client::{Attempts, RetryTiming};
 use crate::replicated::Error;
-use crate::replicated::client::{Attempts, RetryTiming};
 
 /// Requests of any kind. The other methods are shorthands for these.
 impl KeyspaceNode {

@@ -8,7 +8,7 @@ use super::node::Shared;
 use crate::driver::runtime::lock;
 use crate::driver::service::Session;
 use crate::internal::coordination::STOPPED;
-use crate::replicated::client::{SessionClient, SessionEnd, SessionWrite, WriteStep};
+use crate::internal::replicated::client::{SessionClient, SessionEnd, SessionWrite, WriteStep};
 use crate::replicated::{CommandNumber, Error};
 
 pub(super) struct Sessions {

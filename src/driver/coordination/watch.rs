@@ -12,7 +12,7 @@ use crate::coordination::keyspace::{Answer, EventPage, KeyRange, Query, Revision
 use crate::driver::runtime::monitor::{block_for, block_on};
 use crate::driver::runtime::reached;
 use crate::internal::coordination::{STOPPED, Unread, WatchId, Watchers};
-use crate::replicated::client::Attempts;
+use crate::internal::replicated::client::Attempts;
 
 /// The watches of a node. A waker runs the user's code, which could call back into the node. So we clone,
 /// wake and drop wakers only while the lock is not held.

@@ -17,9 +17,9 @@ use crate::driver::service::{BackupError, Reply, Restored, Service, Setup, alone
 use crate::events::{EventCommand, EventLog, EventQuery};
 use crate::id::ClusterId;
 use crate::internal::events::{Call, Next, Outcome, RETRY_TIMING, Stepped, attempts_of, queue_timeout};
+use crate::internal::replicated::client::Attempts;
 use crate::internal::versions::LAST_LEVEL_OF_VERSION_0;
 use crate::raft::Index;
-use crate::replicated::client::Attempts;
 use crate::replicated::{Cause, Error};
 
 /// The handle of an event store. Clones refer to the same node, which stops when the last one is dropped.

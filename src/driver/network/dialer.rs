@@ -102,7 +102,7 @@ impl fmt::Debug for Destination {
 
 /// The settings and state that all outgoing connections of a node share.
 #[derive(Clone)]
-pub(super) struct Dialing {
+pub(in crate::driver) struct Dialing {
     runtime: Runtime,
     timeout: Duration,
     resolver: Resolver,
@@ -115,7 +115,7 @@ pub(super) struct Dialing {
 }
 
 impl Dialing {
-    pub(super) fn new(options: &Options) -> Self {
+    pub(in crate::driver) fn new(options: &Options) -> Self {
         let name = options.own_endpoint().filter(|own| own.socket().is_none());
         let loopback = options.bound_address().filter(|bound| bound.ip().is_loopback());
         Self {
@@ -128,7 +128,7 @@ impl Dialing {
         }
     }
 
-    pub(super) fn to(&self, peer: NodeId, endpoint: Endpoint) -> Arc<Dialer> {
+    pub(in crate::driver) fn to(&self, peer: NodeId, endpoint: Endpoint) -> Arc<Dialer> {
         Arc::new(Dialer {
             dialing: self.clone(),
             peer,
@@ -144,7 +144,7 @@ impl Dialing {
 const LONG_ATTEMPT: u32 = 30;
 
 /// Connects to one endpoint of a peer.
-pub(super) struct Dialer {
+pub(in crate::driver) struct Dialer {
     dialing: Dialing,
     peer: NodeId,
     endpoint: Endpoint,
@@ -161,7 +161,7 @@ struct Lookups {
 
 impl Dialer {
     /// Tries to connect once, unless `cancelled` ends first.
-    pub(super) async fn connect(
+    pub(in crate::driver) async fn connect(
         self: &Arc<Self>,
         link: &AnyLink,
         attempt: usize,

@@ -17,15 +17,34 @@ const SECRET_REMEDY: &str = if cfg!(feature = "driver-tls") {
 
 /// Fails if a node with these options must not listen on `address`.
 pub(in crate::driver) fn check(options: &Options, address: SocketAddr) -> Result<(), ConfigError> {
-    #[cfg(feature = "driver-tls")]
-    if options.tls.is_some() {
-        return Ok(());
-    }
     require!(
-        options.insecure || !is_exposed(address),
+        is_protected(options, address),
         "listener",
         "is {address} without TLS, so any host that reaches it could act as a member: give all nodes one secret \
          with {SECRET_REMEDY}. If a service mesh or a VPN protects the port, use `insecure()` (--insecure)"
     );
     Ok(())
+}
+
+/// As [`check`], for the port on which a service serves its clients.
+#[cfg(feature = "raft")]
+pub(in crate::driver) fn check_client_port(
+    options: &Options,
+    address: SocketAddr,
+) -> Result<(), ConfigError> {
+    require!(
+        is_protected(options, address),
+        "serve_clients",
+        "listens on {address} without TLS, so any host that reaches it could read and write: give all nodes one \
+         secret with {SECRET_REMEDY}. If a service mesh or a VPN protects the port, use `insecure()` (--insecure)"
+    );
+    Ok(())
+}
+
+fn is_protected(options: &Options, address: SocketAddr) -> bool {
+    #[cfg(feature = "driver-tls")]
+    if options.tls.is_some() {
+        return true;
+    }
+    options.insecure || !is_exposed(address)
 }

@@ -123,6 +123,11 @@ impl AnyLink {
         Self(Arc::new(AssertUnwindSafe(Box::new(link))))
     }
 
+    /// A TCP link that accepts no connections.
+    pub(in crate::driver) fn dialling_tcp(options: &super::options::Options) -> Self {
+        Self::new(tcp::Tcp::new(options, None))
+    }
+
     pub(super) async fn connect(&self, to: &Destination) -> io::Result<Duplex> {
         self.0.connect_boxed(to).await
     }

@@ -54,6 +54,8 @@ pub enum LinkErrorKind {
     Loopback,
     /// The sender runs a release that is too old for this sharded cluster.
     Outdated,
+    /// A node does not accept the key, the cluster id or the state machine of a client.
+    ClientRejected,
 }
 
 impl LinkError {

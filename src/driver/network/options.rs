@@ -160,6 +160,21 @@ impl Options {
         Ok(limit - reserved)
     }
 
+    /// A copy without the listener, the link and the peers, for a further port of the same node.
+    #[cfg(feature = "raft")]
+    pub(in crate::driver) fn without_links(&self) -> Self {
+        Self {
+            limits: self.limits.clone(),
+            runtime: self.runtime.clone(),
+            on_link_error: self.on_link_error.clone(),
+            resolver: self.resolver.clone(),
+            #[cfg(feature = "driver-tls")]
+            tls: self.tls.clone(),
+            insecure: self.insecure,
+            ..Self::new(self.identity)
+        }
+    }
+
     pub(in crate::driver) fn peer_endpoints(&self) -> BTreeMap<NodeId, Endpoint> {
         let mut all = self.peer_names.clone();
         all.extend(self.peers.iter().map(|(peer, socket)| (*peer, Endpoint::from(*socket))));

@@ -20,7 +20,6 @@ use super::dialer::{Dialer, Dialing};
 use super::endpoint::Endpoint;
 use super::introduction::Introduction;
 use super::link::AnyLink;
-use super::link::tcp::Tcp;
 use super::link_error::OnLinkError;
 use super::options::Options;
 use super::peer::{Dialect, Outbox, Writer};
@@ -136,7 +135,7 @@ impl<M: Serialize + Send + 'static> Peers<M> {
         counters: Arc<Counters>,
         tasks: Arc<Tasks>,
     ) -> Result<Self, ConfigError> {
-        let link = options.link.clone().unwrap_or_else(|| AnyLink::new(Tcp::new(options, None)));
+        let link = options.link.clone().unwrap_or_else(|| AnyLink::dialling_tcp(options));
         Ok(Self {
             identity: options.identity,
             introduction: Introduction::new(options),

@@ -20,7 +20,7 @@ use crate::driver::runtime::monitor::Monitor;
 const EVICTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The open incoming connections of a node. Their ids increase in the order in which they were accepted.
-pub(super) struct Slots {
+pub(in crate::driver) struct Slots {
     open: Monitor<BTreeMap<u64, Slot>>,
     connections_max: usize,
     strangers_max: usize,
@@ -33,7 +33,7 @@ struct Slot {
 }
 
 impl Slots {
-    pub(super) fn new(limits: &Limits) -> Self {
+    pub(in crate::driver) fn new(limits: &Limits) -> Self {
         Self {
             open: Monitor::default(),
             connections_max: limits.connections.max(1),
@@ -41,7 +41,7 @@ impl Slots {
         }
     }
 
-    pub(super) fn has_room(&self) -> bool {
+    pub(in crate::driver) fn has_room(&self) -> bool {
         self.open.read(|open| {
             open.len() < self.connections_max
                 && open.values().filter(|slot| slot.is_stranger).count() < self.strangers_max
@@ -50,7 +50,7 @@ impl Slots {
 
     /// Closes one connection that has not yet identified itself as a peer, and waits until its task has freed
     /// the slot. Returns false if there is no such connection.
-    pub(super) async fn evict(&self, runtime: &Runtime) -> bool {
+    pub(in crate::driver) async fn evict(&self, runtime: &Runtime) -> bool {
         let evicted = self.open.read(|open| {
             let strangers = || open.iter().filter(|(_, slot)| slot.is_stranger);
             let of_host = |host| strangers().filter(|(_, slot)| slot.host == host).count();
@@ -65,23 +65,23 @@ impl Slots {
         true
     }
 
-    pub(super) fn insert(&self, id: u64, duplex: &Duplex) {
+    pub(in crate::driver) fn insert(&self, id: u64, duplex: &Duplex) {
         let host = duplex.remote.map(|address| address.ip());
         let close = Arc::clone(&duplex.closer);
         self.open.change(|open| open.insert(id, Slot { close, host, is_stranger: true }));
     }
 
     /// Records that connection `id` belongs to a known peer, so that it can no longer be evicted.
-    pub(super) fn recognise(&self, id: u64) {
+    pub(in crate::driver) fn recognise(&self, id: u64) {
         self.open.change(|open| open.get_mut(&id).map(|slot| slot.is_stranger = false));
     }
 
-    pub(super) fn remove(&self, id: u64) {
+    pub(in crate::driver) fn remove(&self, id: u64) {
         self.open.change(|open| open.remove(&id));
     }
 
     /// Closes all connections, which interrupts the tasks that are reading from them.
-    pub(super) fn close_all(&self) {
+    pub(in crate::driver) fn close_all(&self) {
         self.open.read(|open| open.values().for_each(|slot| (slot.close)()));
     }
 }

@@ -104,6 +104,44 @@ impl<'a> Stream<'a> {
     }
 }
 
+/// The two directions of a client's connection, which run in different tasks.
+#[cfg(feature = "raft")]
+impl Stream<'_> {
+    /// Returns a second handle to the connection. From now on, only that one may write, and only this one may read.
+    pub(super) fn split(&mut self) -> io::Result<StreamHalf> {
+        Ok(StreamHalf {
+            wire: self.wire.wire.duplicate()?,
+            #[cfg(feature = "driver-tls")]
+            session: self.session.as_mut().map(|session| Box::new(session.split())),
+        })
+    }
+
+    /// Later reads return the raw bytes, which works even after TLS has failed.
+    pub(super) fn stop_decrypting(&mut self) {
+        #[cfg(feature = "driver-tls")]
+        drop(self.session.take());
+    }
+}
+
+/// The result of [`Stream::split`].
+#[cfg(feature = "raft")]
+pub(super) struct StreamHalf {
+    wire: Box<dyn Wire>,
+    #[cfg(feature = "driver-tls")]
+    session: Option<Box<Session>>,
+}
+
+#[cfg(feature = "raft")]
+impl StreamHalf {
+    pub(super) fn open(self, runtime: &Runtime, timeout: Duration) -> io::Result<Stream<'_>> {
+        Ok(Stream {
+            wire: Stream::new(runtime, self.wire, timeout)?.wire,
+            #[cfg(feature = "driver-tls")]
+            session: self.session,
+        })
+    }
+}
+
 struct TimedWire<'a> {
     wire: Box<dyn Wire>,
     runtime: &'a Runtime,

@@ -9,10 +9,13 @@
 // | `credentials` | checks the certificates, and configures rustls |
 // | `pem`, `renewal` | read the PEM files, and follow their changes |
 // | `secret` | derives the certificates from a shared secret |
+// | `client_key` | the key of a client that is not a member |
 // | `name` | the name in a certificate |
 // | `handshake` | both sides of a handshake, and the reports of their failures |
 // | `session` | encrypts and decrypts the bytes of one connection |
 
+#[cfg(feature = "raft")]
+mod client_key;
 mod credentials;
 mod handshake;
 mod name;
@@ -36,7 +39,10 @@ use credentials::{Credentials, Files};
 use renewal::Renewal;
 use secret::Secrets;
 
-pub(super) use handshake::{Handshaker, Opening};
+#[cfg(feature = "raft")]
+pub(in crate::driver) use client_key::ClientKey;
+pub(in crate::driver) use handshake::Handshaker;
+pub(super) use handshake::Opening;
 pub use pem::PemFile;
 pub(super) use session::Session;
 
@@ -134,6 +140,26 @@ impl Tls {
     #[must_use]
     pub fn certificate_name(cluster: ClusterId, node: NodeId) -> String {
         name::of(Identity { cluster, node })
+    }
+
+    /// Issues a key for the clients of a service that are not members, as the content of a PEM file. Store it where only
+    /// they can read it. It never expires, and nodes accept it for as long as they accept the first secret of this file.
+    ///
+    /// # Errors
+    /// These credentials are certificates of your own authority, so only that can issue the key.
+    pub fn client_key(&self, cluster: ClusterId) -> Result<String, TlsError> {
+        match &self.source {
+            Source::Secret(secrets) => secrets.client_key(cluster).map_err(|error| {
+                TlsError::new(
+                    &secrets.path,
+                    format!("cannot issue a key ({error}): check the source of randomness"),
+                )
+            }),
+            Source::Files(renewal) => {
+                let problem = format!("is no secret: let your authority issue {}", name::of_client(cluster));
+                Err(TlsError::new(&renewal.files.authorities, problem))
+            }
+        }
     }
 
     /// Reads the files now. A running node does this by itself.

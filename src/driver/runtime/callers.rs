@@ -75,6 +75,11 @@ impl<W> Callers<W> {
         self.waiting.remove(&id)
     }
 
+    /// Removes and returns the callers for which `is_due` returns true.
+    pub(crate) fn take_if(&mut self, mut is_due: impl FnMut(&W) -> bool) -> Vec<W> {
+        self.waiting.extract_if(.., |_, caller| is_due(caller)).map(|(_, caller)| caller).collect()
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.waiting.len()
     }

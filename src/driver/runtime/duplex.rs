@@ -35,6 +35,11 @@ pub(in crate::driver) trait Wire: Send {
         Ok(())
     }
 
+    /// A second handle to the same socket, so that one task can read while another writes. It must be opened too.
+    fn duplicate(&self) -> io::Result<Box<dyn Wire>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// Reads some bytes into `buffer`. Returns 0 at the end of the stream.
     fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>>;
 

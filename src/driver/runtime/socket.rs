@@ -234,6 +234,15 @@ impl Wire for Socket {
         self.stream.set_write_timeout(Some(timeout))
     }
 
+    fn duplicate(&self) -> io::Result<Box<dyn Wire>> {
+        Ok(Box::new(Self {
+            stream: Arc::clone(&self.stream),
+            is_blocking: self.is_blocking,
+            #[cfg(feature = "driver-tokio")]
+            registered: None,
+        }))
+    }
+
     fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
         #[cfg(feature = "driver-tokio")]
         if let Some(stream) = &mut self.registered {

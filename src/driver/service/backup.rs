@@ -19,11 +19,11 @@ use crate::Run;
 use crate::driver::runtime::files::{self, Draft};
 use crate::driver::runtime::{Moment, block_thread, lock};
 use crate::durable::Identity;
+use crate::internal::replicated::client::{Attempts, RetrySchedule, RetryTiming};
 use crate::internal::replicated::{Asked, UtcTime};
 use crate::raft::Position;
 use crate::replicated::Request;
 use crate::replicated::backup::{BackupFault, BackupStep, BackupSummary, BackupVerifier, BackupWriter};
-use crate::replicated::client::{Attempts, RetrySchedule, RetryTiming};
 use crate::time::Time;
 
 pub use error::BackupError;

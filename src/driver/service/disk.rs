@@ -140,7 +140,10 @@ impl<D: DiskStateMachine> DiskService<D> {
     }
 
     fn submit(&self, command: &D::Command, number: Option<CommandNumber>) -> Reply<D::Response> {
-        self.service.node().write(Self::prepare(command), number).converted(decode_response::<D::Response>)
+        self.service
+            .node()
+            .write(Self::prepare(command), number, None)
+            .converted(decode_response::<D::Response>)
     }
 
     fn prepare(command: &D::Command) -> PreparedCommand {

@@ -10,6 +10,7 @@ use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::{Arc, Mutex};
 
 use super::Served;
+use super::port::AnswerMeter;
 use crate::driver::runtime::monitor::{Monitor, block_on};
 use crate::driver::runtime::{Runtime, catch_unwind, lock, spawn_thread};
 use crate::internal::replicated::{
@@ -28,6 +29,8 @@ type Parts = Box<dyn PartSource + Send>;
 pub(super) struct Exchange<S: Served> {
     pub(super) query: Option<S::Query>,
     pub(super) answer: Option<S::Answer>,
+    /// Set for the query of a remote client. If it declines the query, there is no answer.
+    pub(super) meter: Option<AnswerMeter<S::Answer>>,
 }
 
 /// A state machine of any type.
@@ -47,8 +50,11 @@ impl<S: Served> AnyState for S {
     }
 
     fn query(&self, exchange: &mut dyn Any) {
-        if let Some(Exchange::<S> { query, answer }) = exchange.downcast_mut() {
-            *answer = query.take().map(|query| Application::query(self, query));
+        if let Some(Exchange::<S> { query, answer, meter }) = exchange.downcast_mut() {
+            *answer = query.take().and_then(|query| match meter {
+                Some(meter) => meter.run(|| Application::query(self, query)),
+                None => Some(Application::query(self, query)),
+            });
         }
     }
 

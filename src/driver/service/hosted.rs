@@ -24,7 +24,7 @@ use crate::machine::{Capabilities, Context, Effect, EffectOf, Input, InputOf, Ma
 use crate::raft::{Cell, Entry};
 use crate::replicated::backup::BackupWriter;
 use crate::replicated::{Halt, Message, Notice, Operation, Replica, Request, Timer};
-use crate::time::Delay;
+use crate::time::{Delay, Time};
 
 type ReplicaInput = InputOf<Replica<Erased>>;
 pub(super) type ErasedRequest = Request<PreparedCommand, Option<AnyValue>>;
@@ -78,6 +78,8 @@ pub(super) enum Report {
     Captured(RequestId, Box<Capture>),
     Stop(StopReport),
     Job(Job),
+    /// The replica has failed the requests whose time was up at this time.
+    RetryInterval(Time),
 }
 
 impl Hosted {
@@ -301,6 +303,7 @@ impl Machine for Hosted {
             disk.workers.watch_checkpoint(&self.state);
         }
         let is_start = matches!(input, Input::Start);
+        let retry_time = matches!(input, Input::Timer(Timer::Retry)).then(|| cx.now());
         // Skip this bookkeeping for requests and heartbeats. Most steps of a host are heartbeats, whose cost
         // is dominated by the memory that they touch.
         if !(is_request || is_start || self.is_shared_heartbeat(&input)) {
@@ -308,6 +311,10 @@ impl Machine for Hosted {
             self.report_space(start, cx);
         }
         self.step_replica(input, start, cx);
+        if let Some(now) = retry_time {
+            // The report only ends waits as unknown, so it need not wait for an fsync.
+            cx.notify_immediate(Report::RetryInterval(now));
+        }
         if is_chunk {
             self.chunk_time = start.elapsed();
         }

@@ -7,6 +7,7 @@ use super::erased::{AnyState, Erased};
 use super::hosted::Hosted;
 use super::members::View;
 use super::node::SharedNode;
+use super::port::port_options;
 use super::router::Router;
 use super::storage::ReplicaStore;
 use super::tenancy::Tenancy;
@@ -90,6 +91,7 @@ pub(super) struct Site {
     message_bytes: usize,
     messages_out: usize,
     pub(super) runtime: Runtime,
+    pub(super) port_options: Arc<Options>,
     #[cfg(feature = "driver-tls")]
     pub(super) tls: Option<crate::driver::network::tls::Tls>,
 }
@@ -103,6 +105,7 @@ impl Site {
             message_bytes: options.limits.message_bytes as usize,
             messages_out: options.limits.messages_out,
             runtime: options.runtime.clone(),
+            port_options: port_options(options),
             #[cfg(feature = "driver-tls")]
             tls: options.tls.clone(),
         }
@@ -131,7 +134,8 @@ impl Site {
             self.is_host,
         );
         let view = View::new(book);
-        let router = Router::new(self, view, Watch::first_vitals(&replica, self.runtime.now()));
+        let router =
+            Router::new(self, replica.config(), view, Watch::first_vitals(&replica, self.runtime.now()));
         if matches!(replica.raft().role(), Role::Registering { .. }) {
             router.report(Event::Registering);
         }

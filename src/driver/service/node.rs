@@ -20,10 +20,11 @@ use crate::driver::event_loop::node::Handle;
 use crate::driver::runtime::lock;
 use crate::driver::runtime::monitor::block_on;
 use crate::id::{NodeId, RequestId};
+use crate::internal::replicated::client::SessionEnd;
 use crate::internal::replicated::{Asked, PreparedCommand};
 use crate::raft::{MemberChange, Term};
-use crate::replicated::client::SessionEnd;
 use crate::replicated::{Cause, CommandNumber, Request, Status};
+use crate::time::Time;
 
 /// A shared `Node`. It is behind `dyn` so that users' crates do not each compile the node's large destructor.
 pub(super) type SharedNode = Arc<dyn Borrow<Node> + Send + Sync>;
@@ -42,9 +43,14 @@ impl Node {
         Arc::new(Self { handle, state, host })
     }
 
-    pub(super) fn write(&self, command: PreparedCommand, number: Option<CommandNumber>) -> Untyped {
+    pub(super) fn write(
+        &self,
+        command: PreparedCommand,
+        number: Option<CommandNumber>,
+        timeout: Option<Duration>,
+    ) -> Untyped {
         let asked = if number.is_some() { Asked::Attempt } else { Asked::Write };
-        self.submit(asked, None, |id| Request::Write { id, command, number })
+        self.submit_within(timeout, asked, |id| Request::Write { id, command, number })
     }
 
     pub(super) fn write_in_term(&self, command: PreparedCommand, term: Term) -> Untyped {
@@ -53,11 +59,15 @@ impl Node {
 
     #[cfg(feature = "events")]
     pub(super) fn write_accepted(&self, command: PreparedCommand) -> Untyped {
-        self.enqueue(Asked::Write, None, None, |id| Request::Write { id, command, number: None })
+        self.enqueue(Asked::Write, None, None, None, |id| Request::Write { id, command, number: None })
     }
 
     pub(super) fn read(&self, exchange: AnyValue) -> Untyped {
-        self.submit(Asked::Read, None, |id| Request::Read { id, query: Some(exchange) })
+        self.read_within(exchange, None)
+    }
+
+    pub(super) fn read_within(&self, exchange: AnyValue, timeout: Option<Duration>) -> Untyped {
+        self.submit_within(timeout, Asked::Read, |id| Request::Read { id, query: Some(exchange) })
     }
 
     pub(super) fn read_local(&self, exchange: AnyValue) -> Untyped {
@@ -70,7 +80,7 @@ impl Node {
 
     #[cfg(feature = "events")]
     pub(super) fn read_accepted(&self, exchange: AnyValue) -> Untyped {
-        self.enqueue(Asked::Read, None, None, |id| Request::ReadLocal { id, query: Some(exchange) })
+        self.enqueue(Asked::Read, None, None, None, |id| Request::ReadLocal { id, query: Some(exchange) })
     }
 
     pub(super) fn read_page(&self, page: u64) -> Reply<Run<u8>> {
@@ -164,20 +174,50 @@ impl Node {
         request: impl FnOnce(RequestId) -> ErasedRequest,
     ) -> Untyped {
         match self.handle.drain().accept() {
-            Some(ticket) => self.enqueue(asked, closer, Some(ticket), request),
+            Some(ticket) => self.enqueue(asked, closer, None, Some(ticket), request),
             None => self.refuse(asked, Cause::Stopped),
         }
+    }
+
+    /// The time on the replica's clock.
+    pub(super) fn now(&self) -> Time {
+        self.handle.shared.now()
+    }
+
+    /// Submits a write or a read of a remote client, which ends its own wait at the deadline.
+    pub(super) fn submit_before(
+        &self,
+        deadline: Option<Time>,
+        asked: Asked,
+        request: impl FnOnce(RequestId) -> ErasedRequest,
+    ) -> Untyped {
+        self.submit(asked, None, |id| deadline.into_iter().fold(request(id), Request::with_deadline))
+    }
+
+    /// Submits a write or a read of a local caller. The replica keeps a sent write beyond its deadline, so the router
+    /// needs that deadline too.
+    fn submit_within(
+        &self,
+        timeout: Option<Duration>,
+        asked: Asked,
+        request: impl FnOnce(RequestId) -> ErasedRequest,
+    ) -> Untyped {
+        let Some(timeout) = timeout else { return self.submit(asked, None, request) };
+        let Some(ticket) = self.handle.drain().accept() else { return self.refuse(asked, Cause::Stopped) };
+        let deadline = self.now().after(timeout);
+        self.enqueue(asked, None, Some(deadline), Some(ticket), |id| request(id).with_deadline(deadline))
     }
 
     fn enqueue(
         &self,
         asked: Asked,
         closer: Option<Closer>,
+        deadline: Option<Time>,
         ticket: Option<Ticket>,
         request: impl FnOnce(RequestId) -> ErasedRequest,
     ) -> Untyped {
         let (promise, reply) = Untyped::new(ticket, asked.is_change());
-        let inserted = lock(&self.state.waiters).insert(Waiter { asked, promise, closer });
+        let inserted = lock(&self.state.waiters).insert(Waiter { asked, promise, closer, deadline });
         let Ok(id) = inserted else { return self.refuse(asked, Cause::Full) };
         let cause = match self.handle.request(request(id)) {
             Ok(()) => return reply,

@@ -87,7 +87,7 @@ impl Untyped {
         self.0.wait_timeout(timeout).map_err(Self)
     }
 
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Value, Error>> {
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Value, Error>> {
         Pin::new(&mut self.0).poll(cx)
     }
 }

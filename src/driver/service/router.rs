@@ -4,7 +4,7 @@
 use core::task::Waker;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use super::Session;
 use super::disk::workers::Workers;
@@ -13,6 +13,7 @@ use super::feed::Feed;
 use super::hosted::{Hosted, HostedTimer, Report};
 use super::launch::Site;
 use super::members::View;
+use super::port::PortSettings;
 use super::reply::{Promise, Value};
 use super::session::Closer;
 use crate::driver::event_loop::error::NodeError;
@@ -24,7 +25,8 @@ use crate::driver::runtime::{Callers, Runtime, lock, report_defect};
 use crate::id::{GroupId, NodeId, RequestId};
 use crate::internal::replicated::{Asked, Constants, StopReport, Vitals};
 use crate::raft::{self, Index, Membership};
-use crate::replicated::{Cause, Error, Halt, Message, Notice, Operation, Timer};
+use crate::replicated::{Cause, Config, Error, Halt, Message, Notice, Operation, Timer};
+use crate::time::Time;
 
 /// The most events that wait for the application.
 const EVENTS_MAX: usize = 1024;
@@ -159,7 +161,12 @@ pub(super) struct State {
     pub(super) group: OnceLock<GroupId>,
     /// Set if the state is on disk.
     pub(super) workers: OnceLock<Arc<Workers>>,
+    pub(super) port_settings: Arc<PortSettings>,
+    /// Closes each port for clients. `None` once the node has stopped.
+    pub(super) ports: Mutex<Option<Vec<ClosePort>>>,
 }
+
+type ClosePort = Weak<dyn Fn() + Send + Sync>;
 
 impl State {
     /// Counts a failed request, and returns its error.
@@ -186,7 +193,7 @@ pub(super) struct Router {
 }
 
 impl Router {
-    pub(super) fn new(site: &Site, view: View, health: Vitals) -> Self {
+    pub(super) fn new(site: &Site, config: &Config, view: View, health: Vitals) -> Self {
         let waiters = Mutex::new(Callers::new(usize::MAX));
         Self {
             state: Arc::new(State {
@@ -205,6 +212,8 @@ impl Router {
                 backup: Mutex::new(()),
                 group: OnceLock::new(),
                 workers: OnceLock::new(),
+                port_settings: Arc::new(PortSettings::new(&site.port_options, config)),
+                ports: Mutex::new(Some(Vec::new())),
             }),
             wakers: Vec::new(),
             is_handed_over: false,
@@ -241,6 +250,15 @@ impl Router {
                 changed(constants.part_type)
             }
             (None, _) => NodeError::Halted(Arc::new(halt)),
+        }
+    }
+
+    /// Fails the callers whose own deadline has passed. The replica has answered those whose writes it has not sent.
+    fn end_overdue_waits(&mut self, now: Time) {
+        let overdue = lock(&self.state.waiters).take_if(|waiter| waiter.deadline.is_some_and(|at| at <= now));
+        for Waiter { asked, promise, .. } in overdue {
+            let error = self.state.count_failure(asked.unanswered(Cause::TimedOut));
+            self.wakers.extend(promise.set(Err(error)));
         }
     }
 
@@ -281,6 +299,7 @@ impl Application<Hosted> for Router {
                     workers.submit(job, &node.inbox, &self.state);
                 }
             }
+            Report::RetryInterval(now) => self.end_overdue_waits(now),
             Report::Stop(StopReport::HandedOver(is_handed_over)) => self.is_handed_over = is_handed_over,
             Report::Stop(StopReport::Overdue) => node.drain.stop_now(),
         }
@@ -320,6 +339,8 @@ impl Drop for Router {
         self.state.feed.close();
         self.after_burst();
         self.state.events.close();
+        let ports = lock(&self.state.ports).take();
+        ports.iter().flatten().filter_map(Weak::upgrade).for_each(|close| close());
     }
 }
 
@@ -329,6 +350,8 @@ pub(super) struct Waiter {
     pub(super) promise: Promise,
     /// For a request that opens a session: the function that closes the session when it is dropped.
     pub(super) closer: Option<Closer>,
+    /// See [`Service::with_timeout`](super::Service::with_timeout).
+    pub(super) deadline: Option<Time>,
 }
 
 impl Waiter {

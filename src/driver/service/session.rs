@@ -4,7 +4,7 @@ use core::fmt;
 use std::sync::{Arc, Mutex};
 
 use crate::driver::runtime::lock;
-use crate::replicated::client::{CommandNumbers, SessionEnd};
+use crate::internal::replicated::client::{CommandNumbers, SessionEnd};
 use crate::replicated::{CommandNumber, SessionId};
 
 /// A client session, for exactly-once retries. It belongs to no node.

@@ -11,6 +11,7 @@
 //! hand.
 #![allow(clippy::disallowed_methods, reason = "an environment variable enables writing")]
 
+mod clients;
 mod crdt;
 mod disk;
 mod gateway;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use quorate::raft::Refusal;
-use quorate::replicated::client::{
+use quorate::internal::replicated::client::{
     Attempts, RetrySchedule, RetryTiming, SessionClient, SessionEnd, SessionWrite, WriteStep,
 };
+use quorate::raft::Refusal;
 use quorate::replicated::{Cause, CommandNumber, Error, SessionId};
 use quorate::testing::Random;
 use quorate::time::Time;

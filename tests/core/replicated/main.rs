@@ -5,6 +5,7 @@ mod archive;
 mod backup;
 mod bench;
 mod budget;
+mod caller;
 mod catch_up;
 mod client;
 mod damage;

@@ -12,6 +12,8 @@ mod addresses;
 mod authority;
 #[cfg(feature = "tls")]
 mod certificate_files;
+#[cfg(feature = "tls")]
+mod client_key;
 mod descriptors;
 mod exposure;
 #[cfg(all(feature = "commit", feature = "crdt", feature = "leaderless", feature = "tls"))]

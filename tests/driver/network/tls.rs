@@ -53,7 +53,7 @@ fn connect(
 }
 
 /// Sends a keep-alive of [`PEER`]. Succeeds if the node answers.
-fn greet(host: &Host, stream: &mut (impl Read + Write)) -> io::Result<()> {
+pub(crate) fn greet(host: &Host, stream: &mut (impl Read + Write)) -> io::Result<()> {
     stream.write_all(&frame::keep_alive(Address { cluster: CLUSTER, sender: PEER, receiver: host.id }))?;
     stream.read_exact(&mut [0; frame::HEADER_LEN])
 }

@@ -6,6 +6,7 @@
 )]
 
 mod changed_types;
+mod clients;
 mod counter;
 mod disk_check;
 #[path = "../../support/loopback.rs"]

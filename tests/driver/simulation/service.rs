@@ -15,6 +15,7 @@ mod links;
 mod network;
 mod overload;
 mod peers;
+mod remote;
 mod requests;
 mod restores;
 mod rot;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate::coordination::keyspace::{Answer, Command, KeyspaceError, Query};
 use quorate::internal::replicated::TableReply;
-use quorate::replicated::client::{Attempts, SessionClient, SessionWrite, WriteStep};
+use quorate::internal::replicated::client::{Attempts, SessionClient, SessionWrite, WriteStep};
 use quorate::replicated::{Cause, Error, SessionId};
 use quorate::time::Time;
 use quorate_check::state_machine::{Client, Reply};

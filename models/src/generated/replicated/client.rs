@@ -6,10 +6,10 @@ use std::time::Duration;
 use quorate::durable::Recover;
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::internal::replicated::Asked;
-use quorate::raft::{self, ChangeError, Refusal};
-use quorate::replicated::client::{
+use quorate::internal::replicated::client::{
     Attempts, RetrySchedule, RetryTiming, SessionClient, SessionEnd, SessionWrite, WriteStep,
 };
+use quorate::raft::{self, ChangeError, Refusal};
 use quorate::replicated::{Cause, CommandNumber, Config, Error, Member, SessionId};
 use quorate::retryable::Retryable;
 use quorate::time::Time;
@@ -24,7 +24,8 @@ const MAX_IDLE: Duration = ms(100);
 const OPERATIONS: u64 = 300;
 const TOO_LARGE: Cause = Cause::Refused(Refusal::TooLarge { limit: 1 });
 
-const TRANSIENT: [Cause; 13] = [
+const TRANSIENT: [Cause; 14] = [
+    Cause::Unreachable,
     Cause::TimedOut,
     Cause::Full,
     Cause::Replaced,
@@ -39,7 +40,10 @@ const TRANSIENT: [Cause; 13] = [
     Cause::Refused(Refusal::TimedOut),
     Cause::Refused(Refusal::MemberChange(ChangeError::InProgress)),
 ];
-const LASTING: [Cause; 12] = [
+const LASTING: [Cause; 15] = [
+    Cause::Rejected,
+    Cause::Unreadable,
+    Cause::AnswerTooLarge,
     Cause::NotEncodable,
     Cause::SessionExpired,
     Cause::Acknowledged,

@@ -14,6 +14,7 @@ use quorate_check::simulate::to_u32;
 
 use super::{Command, Entry, Notice, Raft, RaftMessage, Replica, Request, ms};
 use crate::generated::dice::Dice;
+use crate::generated::inputs::record;
 
 /// The roles at the beginning.
 pub(super) const LEADER: NodeId = NodeId(1);
@@ -240,7 +241,9 @@ impl Group {
     pub(super) fn ask(&mut self, node: NodeId, request: impl FnOnce(RequestId) -> Request) -> RequestId {
         self.last_id += 1;
         let id = RequestId(self.last_id);
-        self.cluster.request(node, request(id));
+        let request = request(id);
+        record(&request);
+        self.cluster.request(node, request);
         id
     }
 

@@ -1,5 +1,5 @@
 //! A node whose writes are slow queues further ones, except for keep-alives. A write that times out in the
-//! queue never runs.
+//! queue never runs, and neither does one whose own deadline has passed.
 
 use quorate::id::{NodeId, RequestId};
 use quorate::replicated::{Cause, CommandNumber, Error, Message, Operation, SessionId};
@@ -64,7 +64,30 @@ fn run(run: &mut Run) {
     }
     let applied_writes = group.replica(node).state().summary.writes;
     assert_eq!(applied_writes, expected_writes, "each write that was sent runs once, and no other");
+    judge_deadlines(&mut group, node, &mut dice);
     run.count_events(BACKLOG + LATER_WRITES);
+}
+
+/// A request's own deadline replaces `request_timeout`, whether it is earlier or later.
+fn judge_deadlines(group: &mut Group, node: NodeId, dice: &mut Dice) {
+    let overdue = Err(Error::NotApplied(Cause::TimedOut));
+    for (patience, expected) in [(ms(0), overdue), (ms(TIMEOUT_MS), Ok(()))] {
+        let (command, deadline) = (Command::default(), group.cluster.now.after(patience));
+        let before = group.replica(node).state().summary.writes;
+        let id = group.ask(node, |id| Request::Write { id, command, number: None }.with_deadline(deadline));
+        assert_eq!(group.result(node, id), expected, "a write with {patience:?}");
+        group.run_for(HEARTBEAT);
+        assert_eq!(group.replica(node).state().summary.writes - before, u64::from(expected.is_ok()));
+    }
+    group.lose(|_, _| true);
+    let deadline = group.cluster.now.after(ms(dice.pick(&[TIMEOUT_MS / 3, TIMEOUT_MS * 2])));
+    let id = group.ask(node, |id| Request::Read { id, query: () }.with_deadline(deadline));
+    assert_eq!(group.result(node, id), overdue);
+    let now = group.cluster.now;
+    assert!(
+        (deadline..=deadline.after(HEARTBEAT)).contains(&now),
+        "a read ends at {now:?}, not at {deadline:?}"
+    );
 }
 
 /// Submits any kind of write, which is a keep-alive in half of the cases.

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use arbitrary::{Result as Drawn, Unstructured};
 use quorate::id::{ClusterId, NodeId, RequestId};
-use quorate::internal::replicated::{Asked, Stopping};
-use quorate::raft::{self, Index, MemberChange, Status, StoreId};
-use quorate::replicated::client::{
+use quorate::internal::replicated::client::{
     Attempts, RetrySchedule, RetryTiming, SessionClient, SessionWrite, WriteStep,
 };
+use quorate::internal::replicated::{Asked, Stopping};
+use quorate::raft::{self, Index, MemberChange, Status, StoreId};
 use quorate::replicated::{Config, Error, Member};
 use quorate::time::Time;
 use quorate_check::fuzz::Outcome;

@@ -7,7 +7,8 @@ use crate::Run;
 use crate::events::broker::{BrokerCommand, BrokerError, BrokerQuery};
 use crate::events::{Append, Appended, EventAnswer, EventCommand, EventError, EventQuery, EventResponse};
 use crate::raft::Index;
-use crate::replicated::client::{Attempts, RetryTiming};
+use crate::replicated::client::attempts::Attempts;
+use crate::replicated::client::schedule::RetryTiming;
 use crate::replicated::{Cause, Error};
 
 const PAUSE: Duration = Duration::from_millis(20);

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use super::Attempts;
+use super::attempts::Attempts;
 use crate::replicated::Error;
 use crate::time::Time;
 

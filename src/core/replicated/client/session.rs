@@ -3,9 +3,9 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{CommandNumbers, SessionEnd};
+use super::numbers::{CommandNumbers, SessionEnd};
 use crate::replicated::config::DEFAULT_MAX_RESPONSES;
-use crate::replicated::{Cause, CommandNumber, Error, SessionId};
+use crate::replicated::{Cause, CommandNumber, Error, SessionId, SessionLimits};
 use crate::time::Time;
 
 /// Gives each write a number in a session, so that it runs once however often it is repeated.
@@ -88,6 +88,12 @@ impl SessionClient {
     pub const fn with_max_responses(mut self, max_responses: u32) -> Self {
         self.max_responses = max_responses;
         self
+    }
+
+    /// Adopts the limits of the node through which new sessions are opened.
+    pub(super) fn set_limits(&mut self, limits: SessionLimits) {
+        self.max_idle = Duration::from_millis(limits.timeout_ms.into()) / 4;
+        self.max_responses = limits.max_responses;
     }
 
     /// What `write` needs next.

@@ -57,17 +57,20 @@ impl Admission {
     ) -> Option<RequestOf<S>> {
         let is_halted = replica.halt.is_some();
         let is_unconfirmed = self.needs_fence() || is_halted;
+        let deadline = request.deadline();
         let (held, id, task) = match request {
             Request::ReadLocal { id, query } if !self.has_snapshot || is_halted => {
                 (&mut self.local, id, Task::ReadLocal(query))
             }
-            Request::Read { id, query } if is_unconfirmed => (&mut self.linearizable, id, Task::Read(query)),
+            Request::Read { id, query } | Request::ReadBefore { id, query, .. } if is_unconfirmed => {
+                (&mut self.linearizable, id, Task::Read(query))
+            }
             Request::ReadCaughtUp { id, query } if is_unconfirmed => {
                 (&mut self.linearizable, id, Task::ReadCaughtUp(query))
             }
             request => return Some(request),
         };
-        if let Some(key) = replica.admit(Pending::new(id, task), cx) {
+        if let Some(key) = replica.admit(Pending::new(id, task).with_deadline(deadline), cx) {
             // Park the read in `Wait::Raft`. Raft has never seen this key, so only `release` or a timeout
             // will move it on.
             replica.pending.set_wait(key, Wait::Raft);

@@ -10,7 +10,7 @@ use crate::replicated::{
     Cause, CommandNumber, Encoded, Error, Message, Notice, Operation, Replica, Request, SessionId,
     SessionLimits, Timer,
 };
-use crate::time::Delay;
+use crate::time::{Delay, Time};
 
 /// How many sessions beyond `max_sessions` nodes may open for forwarding, so that clients cannot block it by
 /// using up all sessions.
@@ -46,18 +46,19 @@ impl<S: Application> Replica<S> {
         request: Request<S::Command, S::Query>,
         cx: &mut impl Context<Self>,
     ) {
+        let deadline = request.deadline();
         let (id, task) = match request {
-            Request::Write { id, command, number } => {
-                return self.write(id, S::prepare(command), number, None, cx);
+            Request::Write { id, command, number } | Request::WriteBefore { id, command, number, .. } => {
+                return self.write(id, S::prepare(command), number, None, deadline, cx);
             }
             Request::WriteInTerm { id, command, term } => {
-                return self.write(id, S::prepare(command), None, Some(term), cx);
+                return self.write(id, S::prepare(command), None, Some(term), deadline, cx);
             }
             Request::DiskSpace { used_bytes, free_bytes } => {
                 return self.on_disk_space(used_bytes, free_bytes);
             }
             Request::Damaged { log, index } => return self.on_damaged(log, index, cx),
-            Request::Read { id, query } => (id, Task::Read(query)),
+            Request::Read { id, query } | Request::ReadBefore { id, query, .. } => (id, Task::Read(query)),
             Request::ReadPage { id, page } => return self.read_page(id, page, cx),
             Request::OpenSession { id } => (id, Task::Open),
             Request::CloseSession(_) if self.halt.is_some() => return,
@@ -82,7 +83,7 @@ impl<S: Application> Replica<S> {
                 return cx.notify_immediate(Notice::Status { id, status: self.status() });
             }
         };
-        if let Some(key) = self.admit(Pending::new(id, task), cx) {
+        if let Some(key) = self.admit(Pending::new(id, task).with_deadline(deadline), cx) {
             self.attempt(key, cx);
         }
     }
@@ -93,6 +94,7 @@ impl<S: Application> Replica<S> {
         command: PreparedCommand,
         number: Option<CommandNumber>,
         term: Option<Term>,
+        deadline: Option<Time>,
         cx: &mut impl Context<Self>,
     ) {
         let PreparedCommand { encoded, version, may_grow, is_keep_alive } = command;
@@ -100,7 +102,7 @@ impl<S: Application> Replica<S> {
         match encoded.and_then(|it| self.check_quota(&it, may_grow, number).map(|()| it)) {
             Ok(command) => {
                 let task = Task::Write { command, number, version, term, is_keep_alive };
-                if let Some(key) = self.admit(Pending::new(id, task), cx) {
+                if let Some(key) = self.admit(Pending::new(id, task).with_deadline(deadline), cx) {
                     self.attempt(key, cx);
                 }
             }
@@ -162,6 +164,10 @@ impl<S: Application> Replica<S> {
 
     /// Sends a queued write, now that the congestion window has capacity for it.
     pub(in crate::replicated) fn attempt_queued(&mut self, key: Key, cx: &mut impl Context<Self>) {
+        // Check this while the write is still marked as queued, so that the window learns of its timeout.
+        if self.pending.get(key).is_some_and(|write| Self::is_expired(write, cx)) {
+            return self.time_out(key, cx);
+        }
         self.pending.set_wait(key, Wait::Attempt);
         let must_queue = false;
         self.attempt_or_queue(key, must_queue, cx);
@@ -184,6 +190,7 @@ impl<S: Application> Replica<S> {
         }
         let Some(request) = self.pending.get(key) else { return };
         match (&request.task, request.wait()) {
+            _ if Self::is_expired(request, cx) => self.time_out(key, cx),
             (Task::Write { term: Some(term), .. }, Wait::Attempt) if self.leadership() != Some(*term) => {
                 self.fail(key, Cause::LeadershipEnded, cx);
             }
@@ -406,28 +413,15 @@ impl<S: Application> Replica<S> {
 
     pub(in crate::replicated) fn on_retry_timeout(&mut self, cx: &mut impl Context<Self>) {
         self.give_up_opening();
-        let (active, is_current) = (self.version(), self.is_caught_up());
-        let needs_level = self.lacks_encoding();
         self.advance_window();
         let had_requests = self.pending.len() > 0;
         let mut needs_probe = false;
         for key in self.pending.keys() {
+            let has_timed_out = self.pending.get(key).is_some_and(|request| self.has_timed_out(request, cx));
             let Some(request) = self.pending.get_mut(key) else { continue };
-            // Use the age before this expiry, because the timer is shared and may have fired right after the
-            // request arrived.
-            let waited = self.config.retry_interval.saturating_mul(request.age);
             request.age = request.age.saturating_add(1);
-            if waited >= self.config.request_timeout {
-                let cause = match request.task {
-                    // If we are not caught up, our version and level may be outdated, so don't blame them for
-                    // the timeout.
-                    _ if !is_current => Cause::TimedOut,
-                    Task::Write { version, .. } if version > active => Cause::NeedsVersion(version),
-                    Task::Write { .. } if needs_level => Cause::NeedsLevel(1),
-                    _ => Cause::TimedOut,
-                };
-                self.window.on_timeout(request, &self.config);
-                self.fail(key, cause, cx);
+            if has_timed_out {
+                self.time_out(key, cx);
                 continue;
             }
             match request.wait() {
@@ -460,7 +454,7 @@ impl<S: Application> Replica<S> {
 
     /// Whether we have a leader, and have applied all entries that we know to be committed, including one of
     /// the current term.
-    fn is_caught_up(&self) -> bool {
+    pub(super) fn is_caught_up(&self) -> bool {
         let (raft, applied) = (self.raft(), self.applier.applied);
         raft.leader().is_some()
             && applied.term == raft.term()

@@ -8,6 +8,7 @@ use crate::Payload;
 use crate::id::RequestId;
 use crate::raft::{Index, Term};
 use crate::replicated::{Cause, CommandNumber, Encoded, Error, SessionId};
+use crate::time::Time;
 use crate::window::Load;
 
 /// The id of a request in the table, and of its requests to Raft. Unlike the application's ids, keys never repeat.
@@ -32,6 +33,8 @@ pub(in crate::replicated) struct Pending<Q> {
     /// leader, or spent waiting for an upgrade, does not count.
     pub(super) delay: u32,
     pub(super) departure: Departure,
+    /// See `deadline.rs`.
+    pub(super) deadline: Option<Time>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -88,7 +91,20 @@ impl Wait {
 
 impl<Q> Pending<Q> {
     pub(in crate::replicated) fn new(id: RequestId, task: Task<Q>) -> Self {
-        Self { id, task, wait: Wait::Attempt, age: 0, delay: 0, departure: Departure::default() }
+        Self {
+            id,
+            task,
+            wait: Wait::Attempt,
+            age: 0,
+            delay: 0,
+            departure: Departure::default(),
+            deadline: None,
+        }
+    }
+
+    pub(in crate::replicated) const fn with_deadline(mut self, deadline: Option<Time>) -> Self {
+        self.deadline = deadline;
+        self
     }
 
     pub(in crate::replicated) const fn wait(&self) -> Wait {

@@ -45,9 +45,15 @@ impl Asked {
     /// The error for a request that the replica may have received before its node stopped.
     #[must_use]
     pub const fn abandoned(self) -> Error {
+        self.unanswered(Cause::Stopped)
+    }
+
+    /// The error for a request that the replica may have received, and whose caller stops waiting.
+    #[must_use]
+    pub const fn unanswered(self, cause: Cause) -> Error {
         match self {
-            Self::Write | Self::Attempt | Self::Members | Self::Transfer => Error::Unknown(Cause::Stopped),
-            Self::Read | Self::Page | Self::Session | Self::Status => Error::NotApplied(Cause::Stopped),
+            Self::Write | Self::Attempt | Self::Members | Self::Transfer => Error::Unknown(cause),
+            Self::Read | Self::Page | Self::Session | Self::Status => Error::NotApplied(cause),
         }
     }
 

@@ -72,6 +72,11 @@ impl Window {
         if !self.is_limiting() || !(is_queued || request.is_under_way()) {
             return;
         }
+        // A very short deadline passes in any queue, so it shows no overload. If it counted, one impatient caller
+        // would make us hurry, and starve the patient ones.
+        if request.age < timing(config).intervals(timing(config).young_for()) {
+            return;
+        }
         self.limit.on_timeout(timing(config));
         let timeout = timing(config).intervals(config.request_timeout);
         if self.overloaded_for >= timeout {

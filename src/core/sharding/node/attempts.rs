@@ -6,7 +6,8 @@ use core::time::Duration;
 
 use super::{Contacts, Error, Failure, Timing, Turns};
 use crate::id::{GroupId, NodeId};
-use crate::replicated::client::{Attempts, RetrySchedule, RetryTiming};
+use crate::replicated::client::attempts::Attempts;
+use crate::replicated::client::schedule::{RetrySchedule, RetryTiming};
 use crate::replicated::{self, Cause, CommandNumber};
 use crate::sharding::{Epoch, Key, Layout, Next, Refusal, RouteError, Router, Ticket};
 use crate::time::Time;

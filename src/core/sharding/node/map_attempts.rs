@@ -6,7 +6,8 @@ use core::time::Duration;
 
 use super::{Contacts, Error, Failure, MapCall, Timing};
 use crate::id::NodeId;
-use crate::replicated::client::{Attempts, RetrySchedule, RetryTiming};
+use crate::replicated::client::attempts::Attempts;
+use crate::replicated::client::schedule::{RetrySchedule, RetryTiming};
 use crate::replicated::{self, Cause};
 use crate::sharding::Layout;
 use crate::time::Time;

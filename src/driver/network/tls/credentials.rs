@@ -148,13 +148,13 @@ impl Credentials {
 }
 
 /// The checks of certificates for both sides of a connection.
-struct Verifiers {
-    of_servers: Arc<WebPkiServerVerifier>,
-    of_clients: Arc<dyn ClientCertVerifier>,
+pub(super) struct Verifiers {
+    pub(super) of_servers: Arc<WebPkiServerVerifier>,
+    pub(super) of_clients: Arc<dyn ClientCertVerifier>,
 }
 
 impl Verifiers {
-    fn new(authorities: &[CertificateDer<'static>]) -> Result<Self, Box<dyn core::error::Error>> {
+    pub(super) fn new(authorities: &[CertificateDer<'static>]) -> Result<Self, Box<dyn core::error::Error>> {
         let mut roots = RootCertStore::empty();
         authorities.iter().try_for_each(|authority| roots.add(authority.clone()))?;
         let roots = Arc::new(roots);
@@ -224,7 +224,7 @@ impl Verifiers {
 /// The crypto provider, which is always ring. We do not use rustls's process-wide default, because the
 /// application may have installed a different one, or none.
 #[allow(deprecated, reason = "ring lacks post-quantum key exchange, as SECURITY.md says")]
-fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+pub(super) fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 

@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{CertificateError, ClientConnection, Error, ServerConnection};
 
 use super::credentials::explain;
@@ -14,8 +14,10 @@ use crate::config::ConfigError;
 use crate::driver::network::link_error::{LinkError, LinkErrorKind, OnLinkError};
 use crate::driver::network::options::Options;
 use crate::driver::network::stream::{Stream, is_timeout};
-use crate::driver::runtime::Runtime;
+#[cfg(feature = "raft")]
+use crate::driver::network::two_way::FrameReader;
 use crate::driver::runtime::metrics::Counters;
+use crate::driver::runtime::{Runtime, lock};
 use crate::durable::Identity;
 use crate::id::NodeId;
 use crate::time::Time;
@@ -27,7 +29,7 @@ const HANDSHAKE_RECORD: u8 = 0x16;
 
 /// Secures the connections of one node.
 #[derive(Clone)]
-pub(in crate::driver::network) struct Handshaker {
+pub(in crate::driver) struct Handshaker {
     keyring: Keyring,
     mode: TlsMode,
     own: Identity,
@@ -47,7 +49,7 @@ pub(in crate::driver::network) enum Opening {
 
 impl Handshaker {
     /// `None` for a node without TLS.
-    pub(in crate::driver::network) fn new(
+    pub(in crate::driver) fn new(
         options: &Options,
         counters: &Arc<Counters>,
     ) -> Result<Option<Self>, ConfigError> {
@@ -80,7 +82,7 @@ impl Handshaker {
         let name = ServerName::try_from(name::of(expected)).map_err(io::Error::other)?;
         let tls = ClientConnection::new(Arc::clone(&credentials.client), name).map_err(io::Error::other)?;
         stream.session = Some(Box::new(Session::new(tls.into(), Arc::clone(&credentials.is_trusted))));
-        let shaken = self.shake_hands(stream, self.runtime.now()).await.map_err(|error| match error.kind() {
+        let shaken = self.begin().run(stream).await.and_then(node_in).map_err(|error| match error.kind() {
             io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => refusal(
                 LinkErrorKind::Handshake,
                 "the peer closed it during the TLS handshake: give it the secret or a certificate. While a running \
@@ -96,23 +98,17 @@ impl Handshaker {
 
     /// Secures an incoming connection, unless it begins in plain text and the mode allows that.
     pub(in crate::driver::network) async fn accept(&self, stream: &mut Stream<'_>) -> io::Result<Opening> {
-        let begun = self.runtime.now();
-        let mut first = [0];
-        while !self.is_done(begun, stream.read(&mut first).await.and_then(require_bytes))? {}
-        match first {
-            [HANDSHAKE_RECORD] => {}
-            [byte] if self.mode != TlsMode::Require => return Ok(Opening::Plain(byte)),
-            [byte] if byte == frame::MAGIC[0] => {
+        let handshake = self.begin();
+        match handshake.first_byte(stream).await? {
+            HANDSHAKE_RECORD => {}
+            byte if self.mode != TlsMode::Require => return Ok(Opening::Plain(byte)),
+            byte if byte == frame::MAGIC[0] => {
                 let text = "it is in plain text, but this node requires TLS: give that node the secret or a certificate, and the mode `dial` or `require`";
                 return Err(refusal(LinkErrorKind::PlainText, text));
             }
             _ => return Err(refusal(LinkErrorKind::PlainText, "it is not TLS: this port is for nodes only")),
         }
-        let credentials = self.keyring.credentials();
-        let tls = ServerConnection::new(Arc::clone(&credentials.server)).map_err(io::Error::other)?;
-        let session = Session::new(tls.into(), Arc::clone(&credentials.is_trusted));
-        stream.session.insert(Box::new(session)).decrypt(&first)?;
-        match self.shake_hands(stream, begun).await? {
+        match node_in(self.serve(stream, handshake).await?)? {
             found if found.cluster == self.own.cluster => Ok(Opening::Certified(found.node)),
             found => {
                 Err(wrong_certificate(&name::mismatch(found, Identity { node: found.node, ..self.own })))
@@ -120,37 +116,42 @@ impl Handshaker {
         }
     }
 
-    /// Runs the handshake of the stream's session. Returns the node that the other side's certificate names.
-    async fn shake_hands(&self, stream: &mut Stream<'_>, begun: Time) -> io::Result<Identity> {
-        let mut buffer = [0; 4096];
-        loop {
-            while !self.is_done(begun, stream.write(&mut &[][..]).await)? {}
-            let Some(session) = &stream.session else { return Err(io::ErrorKind::NotConnected.into()) };
-            if !session.tls.is_handshaking() {
-                let certificate = session.tls.peer_certificates().and_then(<[_]>::first);
-                let certificate =
-                    certificate.ok_or_else(|| io::Error::other(Error::NoCertificatesPresented))?;
-                return name::identity_in(certificate).map_err(|problem| wrong_certificate(&problem));
-            }
-            if let Err(error) = self.is_done(begun, stream.receive(&mut buffer).await.and_then(require_bytes))
-            {
-                // Try to flush the TLS alert that rustls may have queued, so that the other side learns why
-                // the handshake failed.
-                let _ = stream.write(&mut &[][..]).await;
-                return Err(error);
-            }
+    /// As [`accept`](Self::accept), on the port for clients. Returns false if the connection begins in plain text.
+    #[cfg(feature = "raft")]
+    pub(in crate::driver) async fn accept_client(&self, reader: &mut FrameReader<'_>) -> io::Result<bool> {
+        let handshake = self.begin();
+        let first = handshake.first_byte(&mut reader.stream).await?;
+        if first != HANDSHAKE_RECORD {
+            reader.unread(first);
+            return Ok(false);
         }
+        if name::is_client(&self.serve(&mut reader.stream, handshake).await?, self.own.cluster) {
+            return Ok(true);
+        }
+        let problem = format!("its certificate lacks the name {}", name::of_client(self.own.cluster));
+        Err(io::Error::new(io::ErrorKind::InvalidData, problem))
     }
 
-    /// Interprets the `result` of a read or write during the handshake. A timeout or an interruption becomes
-    /// `Ok(false)`, meaning "try again". Fails on any other error, or once the whole handshake has taken too
-    /// long.
-    fn is_done(&self, begun: Time, result: io::Result<bool>) -> io::Result<bool> {
-        match result {
-            Err(error) if !is_timeout(&error) && error.kind() != io::ErrorKind::Interrupted => Err(error),
-            _ if self.runtime.since(begun) >= self.timeout => Err(io::ErrorKind::TimedOut.into()),
-            result => Ok(result.unwrap_or(false)),
-        }
+    #[cfg(feature = "raft")]
+    pub(in crate::driver) fn admits_plain_text(&self) -> bool {
+        self.mode != TlsMode::Require
+    }
+
+    fn begin(&self) -> Handshake<'_> {
+        Handshake::begin(&self.runtime, self.timeout)
+    }
+
+    /// Runs the server's side of a handshake whose first byte has been read.
+    async fn serve(
+        &self,
+        stream: &mut Stream<'_>,
+        handshake: Handshake<'_>,
+    ) -> io::Result<CertificateDer<'static>> {
+        let credentials = self.keyring.credentials();
+        let tls = ServerConnection::new(Arc::clone(&credentials.server)).map_err(io::Error::other)?;
+        let session = Session::new(tls.into(), Arc::clone(&credentials.is_trusted));
+        stream.session.insert(Box::new(session)).decrypt(&[HANDSHAKE_RECORD])?;
+        handshake.run(stream).await
     }
 
     /// Reports a frame whose sender is not the node of the connection's certificate.
@@ -187,6 +188,59 @@ impl Handshaker {
         };
         self.on_error.report(LinkError::new(cause.kind, peer, text));
     }
+}
+
+/// One handshake, with its timeout.
+#[derive(Clone, Copy)]
+pub(super) struct Handshake<'a> {
+    runtime: &'a Runtime,
+    deadline: Time,
+}
+
+impl<'a> Handshake<'a> {
+    pub(super) fn begin(runtime: &'a Runtime, timeout: Duration) -> Self {
+        Self { runtime, deadline: runtime.now().after(timeout) }
+    }
+
+    async fn first_byte(self, stream: &mut Stream<'_>) -> io::Result<u8> {
+        let mut first = [0];
+        while !self.is_done(stream.read(&mut first).await.and_then(require_bytes))? {}
+        Ok(first[0])
+    }
+
+    /// Runs the handshake of the stream's session. Returns the other side's certificate, which rustls has verified.
+    pub(super) async fn run(self, stream: &mut Stream<'_>) -> io::Result<CertificateDer<'static>> {
+        let mut buffer = [0; 4096];
+        loop {
+            while !self.is_done(stream.write(&mut &[][..]).await)? {}
+            let Some(session) = &stream.session else { return Err(io::ErrorKind::NotConnected.into()) };
+            if !lock(&session.tls).is_handshaking() {
+                let certificate = lock(&session.tls).peer_certificates().and_then(<[_]>::first).cloned();
+                return certificate.ok_or_else(|| io::Error::other(Error::NoCertificatesPresented));
+            }
+            if let Err(error) = self.is_done(stream.receive(&mut buffer).await.and_then(require_bytes)) {
+                // Try to flush the TLS alert that rustls may have queued, so that the other side learns why
+                // the handshake failed.
+                let _ = stream.write(&mut &[][..]).await;
+                return Err(error);
+            }
+        }
+    }
+
+    /// Interprets the `result` of a read or write during the handshake. A timeout or an interruption becomes
+    /// `Ok(false)`, meaning "try again". Fails on any other error, or once the whole handshake has taken too
+    /// long.
+    fn is_done(self, result: io::Result<bool>) -> io::Result<bool> {
+        match result {
+            Err(error) if !is_timeout(&error) && error.kind() != io::ErrorKind::Interrupted => Err(error),
+            _ if self.runtime.now() >= self.deadline => Err(io::ErrorKind::TimedOut.into()),
+            result => Ok(result.unwrap_or(false)),
+        }
+    }
+}
+
+fn node_in(certificate: CertificateDer<'_>) -> io::Result<Identity> {
+    name::identity_in(&certificate).map_err(|problem| wrong_certificate(&problem))
 }
 
 fn require_bytes(count: usize) -> io::Result<bool> {

@@ -12,6 +12,18 @@ pub(super) fn of(Identity { cluster, node }: Identity) -> String {
     format!("node-{}.cluster-{}{SUFFIX}", node.0, cluster.0)
 }
 
+/// The name of all clients of a cluster.
+pub(super) fn of_client(cluster: ClusterId) -> String {
+    format!("client.cluster-{}{SUFFIX}", cluster.0)
+}
+
+#[cfg(feature = "raft")]
+pub(super) fn is_client(certificate: &CertificateDer<'_>, cluster: ClusterId) -> bool {
+    let expected = of_client(cluster);
+    webpki::EndEntityCert::try_from(certificate)
+        .is_ok_and(|parsed| parsed.valid_dns_names().any(|name| name.eq_ignore_ascii_case(&expected)))
+}
+
 /// Extracts the node identity from a certificate, which must name exactly one node. Standard host name
 /// matching is not enough, because a wildcard certificate would match every node.
 ///

@@ -113,6 +113,21 @@ impl Secrets {
             PrivatePkcs8KeyDer::from(key.serialize_der()).into(),
         )
     }
+
+    /// Issues the content of a client's key file. The client trusts the authorities of both secrets, so that it keeps
+    /// working while the nodes change from one to the other.
+    pub(super) fn client_key(&self, cluster: ClusterId) -> Result<String, rcgen::Error> {
+        let key = KeyPair::generate_for(&PKCS_ED25519)?;
+        let mut params = everlasting(vec![name::of_client(cluster)], "client")?;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+        let issuer = Issuer::new(Authority::params()?, Authority::derive(&self.first, cluster));
+        let mut text = params.signed_by(&key, &issuer)?.pem() + &key.serialize_pem();
+        for secret in core::iter::once(&self.first).chain(&self.second) {
+            text += &Authority::params()?.self_signed(&Authority::derive(secret, cluster))?.pem();
+        }
+        Ok(text)
+    }
 }
 
 /// Whether `text` contains most of a secret, whatever surrounds it.

@@ -2,12 +2,15 @@
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use crate::driver::runtime::lock;
 
 /// The state of TLS on one connection. Each buffer holds at most the bytes of one read or write, and one record.
 pub(in crate::driver) struct Session {
-    pub(super) tls: rustls::Connection,
+    /// Shared only by the two halves of a [split](Self::split) session.
+    pub(super) tls: Arc<Mutex<rustls::Connection>>,
     is_trusted: Arc<AtomicBool>,
     /// Plain text that has arrived.
     received: VecDeque<u8>,
@@ -16,8 +19,24 @@ pub(in crate::driver) struct Session {
 }
 
 impl Session {
-    pub(super) const fn new(tls: rustls::Connection, is_trusted: Arc<AtomicBool>) -> Self {
-        Self { tls, is_trusted, received: VecDeque::new(), unsent: VecDeque::new() }
+    pub(super) fn new(tls: rustls::Connection, is_trusted: Arc<AtomicBool>) -> Self {
+        Self {
+            tls: Arc::new(Mutex::new(tls)),
+            is_trusted,
+            received: VecDeque::new(),
+            unsent: VecDeque::new(),
+        }
+    }
+
+    /// Returns the half that encrypts. This one continues to decrypt.
+    #[cfg(feature = "raft")]
+    pub(in crate::driver) fn split(&mut self) -> Self {
+        Self {
+            tls: Arc::clone(&self.tls),
+            is_trusted: Arc::clone(&self.is_trusted),
+            received: VecDeque::new(),
+            unsent: core::mem::take(&mut self.unsent),
+        }
     }
 
     /// Decrypts bytes from the socket. An error of TLS has a [`rustls::Error`] inside.
@@ -25,13 +44,14 @@ impl Session {
         if !self.is_trusted.load(Ordering::Relaxed) {
             return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "an authority was removed"));
         }
+        let mut tls = lock(&self.tls);
         while !bytes.is_empty() {
-            if self.tls.read_tls(&mut bytes)? == 0 {
+            if tls.read_tls(&mut bytes)? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            let state = self.tls.process_new_packets().map_err(io::Error::other)?;
+            let state = tls.process_new_packets().map_err(io::Error::other)?;
             let available = state.plaintext_bytes_to_read() as u64;
-            io::copy(&mut self.tls.reader().take(available), &mut self.received)?;
+            io::copy(&mut tls.reader().take(available), &mut self.received)?;
         }
         Ok(())
     }
@@ -49,10 +69,12 @@ impl Session {
     /// Returns the cipher text to write to the socket next.
     pub(in crate::driver) fn encrypt(&mut self, bytes: &mut &[u8]) -> io::Result<&[u8]> {
         if self.unsent.is_empty() {
-            let taken = self.tls.writer().write(bytes)?;
+            let mut tls = lock(&self.tls);
+            // After an error, rustls refuses even an empty write. We must still send the alert that says why.
+            let taken = if bytes.is_empty() { 0 } else { tls.writer().write(bytes)? };
             *bytes = bytes.get(taken..).unwrap_or_default();
-            while self.tls.wants_write() {
-                self.tls.write_tls(&mut self.unsent)?;
+            while tls.wants_write() {
+                tls.write_tls(&mut self.unsent)?;
             }
         }
         Ok(self.unsent.make_contiguous())

@@ -167,6 +167,10 @@ impl Drop for Socket {
 }
 
 impl Wire for Arc<Socket> {
+    fn duplicate(&self) -> io::Result<Box<dyn Wire>> {
+        Ok(Box::new(Self::clone(self)))
+    }
+
     fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
         let Socket { world, connection, side } = &**self;
         let mut ends = lock(&connection.ends);

@@ -145,7 +145,7 @@ impl Host {
 impl<S: Served> Service<S> {
     /// As `write`, for a command that may use the reserve of the disk.
     pub(in crate::driver) fn write_within_reserve(&self, command: S::Command) -> Reply<S::Response> {
-        self.node().write(<S as Application>::prepare(command).within_reserve(), None).typed()
+        self.node().write(<S as Application>::prepare(command).within_reserve(), None, None).typed()
     }
 
     /// Makes a linearizable read, takes a snapshot, and returns it as the bytes of a backup. The result stays

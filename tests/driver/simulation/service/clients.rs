@@ -238,8 +238,12 @@ impl<H: Replicas> Clients<H> {
     }
 
     async fn read(&self, service: &Service<Journal>) -> Result<Journal, Error> {
+        self.read_with(|| service.read(())).await
+    }
+
+    pub async fn read_with(&self, submit: impl FnOnce() -> Reply<Journal>) -> Result<Journal, Error> {
         let call = self.history.begin_read(KEY);
-        let journal = service.read(()).await?;
+        let journal = submit().await?;
         call.read(journal.entries.last().map(|entry| entry.value));
         self.observe(&journal);
         Ok(journal)

@@ -63,7 +63,7 @@ pub fn create<S: Served>(setup: Setup) -> Service<S> {
 }
 
 /// Blocks, as a long computation does.
-fn compute(duration: Duration) {
+pub fn compute(duration: Duration) {
     let sim = Sim::current().unwrap();
     sim.block_on(sim.sleep(duration));
 }

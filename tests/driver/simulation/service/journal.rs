@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// Each run of this many entries is also sealed as a page of the archive.
 const PAGE_ENTRIES: usize = 24;
 
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Journal {
     pub entries: Vec<Entry>,
     pub pages: u64,
