@@ -23,6 +23,8 @@ pub(super) struct Cluster {
     directory: PathBuf,
     nodes: Vec<Node>,
     clients: [ClientPort; SEATS],
+    /// With `--clients`: the port of each seat for quorate's own client. It stays when the node is replaced.
+    remote_ports: Vec<SocketAddr>,
     last_id: u64,
     deadline: Instant,
     compact_after_bytes: u64,
@@ -84,8 +86,11 @@ impl Cluster {
 
     pub(super) fn restart(&mut self, seats: &[usize]) -> Result<(), Verdict> {
         self.kill(seats);
-        for node in seats.iter().map(|seat| &self.nodes[*seat]) {
-            self.processes.start_program(node.program(), node.id, self.args("node", node))?;
+        for seat in seats {
+            let node = &self.nodes[*seat];
+            let mut args = self.args("node", node);
+            args.extend(self.remote_ports.get(*seat).map(|port| format!("--serve-clients={port}")));
+            self.processes.start_program(node.program(), node.id, args)?;
         }
         self.wait("nodes to start", || {
             seats.iter().try_for_each(|seat| fields(self.nodes[*seat].client).map(drop))
@@ -175,6 +180,10 @@ impl Nodes for Cluster {
     fn clients(&self) -> &[ClientPort] {
         &self.clients
     }
+
+    fn remote_ports(&self) -> &[SocketAddr] {
+        &self.remote_ports
+    }
 }
 
 /// Observations.
@@ -231,6 +240,9 @@ impl Cluster {
             directory: directory.to_owned(),
             nodes: Vec::new(),
             clients: Default::default(),
+            remote_ports: (0..if options.clients { SEATS } else { 0 })
+                .map(|_| SocketAddr::from((Ipv4Addr::LOCALHOST, free_ports(1))))
+                .collect(),
             last_id: 0,
             deadline: Instant::now() + Duration::from_secs(options.seconds),
             compact_after_bytes: (options.operations / 2).max(5000),

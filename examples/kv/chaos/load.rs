@@ -4,17 +4,19 @@
 //! and each position in a pipeline is a client of its own in the history.
 
 use std::io::{self, Write};
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering::Relaxed};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use example_support::{Processes, Random};
+use quorate::replicated::Error;
 use quorate_check::history::{ClientLog, HistoryOf, Key, Kv, KvOperation, KvOutcome, Recorder};
 use redis_protocol::resp2::types::OwnedFrame;
 
 use super::Verdict;
+use super::remote::Remote;
 use crate::client::{Connection, request};
 
 const CONNECTIONS: usize = 12;
@@ -34,6 +36,11 @@ pub(super) trait Nodes {
     fn processes(&self) -> (&Processes, Instant);
 
     fn clients(&self) -> &[ClientPort];
+
+    /// If there are any, the load calls these ports with quorate's own client.
+    fn remote_ports(&self) -> &[SocketAddr] {
+        &[]
+    }
 
     /// Polls until `happens` returns a value, a node ends, or time runs out.
     fn wait<T>(&self, what: &str, mut happens: impl FnMut() -> Option<T>) -> Result<T, Verdict> {
@@ -65,7 +72,7 @@ struct Shared {
 }
 
 impl Load {
-    pub(super) fn start(seats: &[ClientPort], random: &mut Random) -> Self {
+    pub(super) fn start(cluster: &impl Nodes, random: &mut Random) -> Result<Self, String> {
         let shared = Arc::new(Shared {
             recorder: Recorder::new(usize::MAX),
             begun: Instant::now(),
@@ -75,11 +82,14 @@ impl Load {
             is_stopped: false.into(),
         });
         let spawn = |port| {
-            let (client, random) = (Client::new(&shared, port), Random::new(random.number()));
-            thread::spawn(move || client.run(random))
+            let remote = Remote::start(cluster.remote_ports())?;
+            let (client, random) =
+                (Client { remote, ..Client::new(&shared, port) }, Random::new(random.number()));
+            Ok(thread::spawn(move || client.run(random)))
         };
-        let threads = seats.iter().cycle().take(CONNECTIONS).map(spawn).collect();
-        Self { shared, threads }
+        let threads =
+            cluster.clients().iter().cycle().take(CONNECTIONS).map(spawn).collect::<Result<_, String>>()?;
+        Ok(Self { shared, threads })
     }
 
     /// Waits until `count` more operations are acknowledged.
@@ -152,13 +162,14 @@ struct Client {
     shared: Arc<Shared>,
     port: ClientPort,
     connection: Option<Connection>,
+    remote: Option<Remote>,
     logs: Vec<ClientLog<KvOperation, KvOutcome>>,
 }
 
 impl Client {
     fn new(shared: &Arc<Shared>, port: &ClientPort) -> Self {
         let logs = (0..PIPELINE_MAX).map(|_| shared.recorder.client()).collect();
-        Self { shared: Arc::clone(shared), port: Arc::clone(port), connection: None, logs }
+        Self { shared: Arc::clone(shared), port: Arc::clone(port), connection: None, remote: None, logs }
     }
 
     fn run(mut self, mut random: Random) -> Result<(), String> {
@@ -178,7 +189,10 @@ impl Client {
 
     /// Sends a pipeline, and records its outcomes. Returns how many calls were acknowledged, and how many redirected.
     fn call(&mut self, calls: &[(Key, KvOperation)]) -> Result<(usize, usize), String> {
-        let Self { shared, port, connection, logs } = self;
+        let Self { shared, port, connection, remote, logs } = self;
+        if let Some(remote) = remote {
+            return Ok((call_remotely(shared, remote, logs, calls)?, 0));
+        }
         if connection.is_none() && port.load(Relaxed) != 0 {
             *connection = Connection::open((Ipv4Addr::LOCALHOST, port.load(Relaxed)).into()).ok();
         }
@@ -220,6 +234,35 @@ impl Client {
         shared.acknowledged.fetch_add(acknowledged as u64, Relaxed);
         Ok((acknowledged, redirected))
     }
+}
+
+/// Makes the calls at the same time, and records their outcomes. Returns how many were acknowledged.
+fn call_remotely(
+    shared: &Shared,
+    remote: &Remote,
+    logs: &mut [ClientLog<KvOperation, KvOutcome>],
+    calls: &[(Key, KvOperation)],
+) -> Result<usize, String> {
+    let (mut replies, mut acknowledged) = (Vec::new(), 0);
+    for (log, (key, operation)) in logs.iter_mut().zip(calls) {
+        log.called(shared.now(), *key, operation.clone()).map_err(|error| error.to_string())?;
+        replies.push(remote.call(*key, operation));
+    }
+    for ((log, (_, operation)), reply) in logs.iter_mut().zip(calls).zip(replies) {
+        match reply.wait() {
+            Ok(outcomes) => {
+                log.returned(shared.now(), Remote::decode(operation, &outcomes)?);
+                acknowledged += 1;
+            }
+            Err(Error::NotApplied(_)) => {
+                log.failed(shared.now());
+                shared.refused.fetch_add(1, Relaxed);
+            }
+            Err(_) => log.unknown(shared.now()),
+        }
+    }
+    shared.acknowledged.fetch_add(acknowledged as u64, Relaxed);
+    Ok(acknowledged)
 }
 
 /// A quarter of the keys are counters, which show a write that is lost or applied twice. Another quarter is also deleted.

@@ -6,6 +6,12 @@ mod chaos;
 #[path = "../tests/kills/client.rs"]
 #[allow(dead_code, reason = "the other tests use the rest")]
 mod client;
+#[path = "../src/command.rs"]
+#[allow(dead_code, reason = "the server uses the rest")]
+mod command;
+#[path = "../src/state.rs"]
+#[allow(dead_code, reason = "the server uses the rest")]
+mod state;
 
 use std::process::ExitCode;
 

@@ -8,6 +8,7 @@
 //! | `sharded.rs` | with `--shards`: the processes, and how they join, drain and are killed |
 //! | `pauses.rs` | with `--megabytes`: how long keys pause while they move |
 //! | `load.rs` | the clients, and the history of their calls |
+//! | `remote.rs` | with `--clients`: the calls through quorate's own client |
 //!
 //! The seed selects the faults and the clients' choices. Timing differs between runs. A killed process loses no written
 //! page, so this is no test of power cuts.
@@ -17,6 +18,7 @@ mod faults;
 mod load;
 mod pauses;
 mod proxy;
+mod remote;
 mod sharded;
 
 use std::collections::BTreeMap;
@@ -30,7 +32,7 @@ use example_support::Random;
 use quorate_check::history::{self, BUDGET, HistoryOf, Kv, KvOperation, linearizable};
 
 use cluster::Cluster;
-use load::{Load, Nodes};
+use load::Load;
 
 /// Fewer acknowledged operations are too little load for a verdict.
 const OPERATIONS_MIN: u64 = 2000;
@@ -62,6 +64,9 @@ pub(crate) struct Options {
     /// A cluster with shards goes from three nodes to six and back, while nodes are killed.
     #[arg(long, conflicts_with_all = ["old", "planted_bug"])]
     shards: bool,
+    /// The load uses quorate's own client instead of the Redis protocol, so it repeats its writes at other nodes.
+    #[arg(long, conflicts_with_all = ["old", "planted_bug", "shards"])]
+    clients: bool,
     /// No faults: loads this much data, adds three nodes, and prints the bytes moved (about half) and the longest pause of a key.
     #[arg(long, requires = "shards", value_parser = value_parser!(u64).range(1..=100_000))]
     megabytes: Option<u64>,
@@ -118,13 +123,13 @@ fn run_in(directory: &Path, options: &Options, mut random: Random) -> Result<Ver
     // The nodes end with their branch, before the check needs the memory.
     let (mut load, ended, needed, description) = if options.shards {
         let mut cluster = sharded::Cluster::found(directory, options)?;
-        let mut load = Load::start(cluster.clients(), &mut random);
+        let mut load = Load::start(&cluster, &mut random)?;
         let ended = sharded::drive(&mut cluster, &mut load, options, &mut random, &mut injected);
         load.stop()?;
         (load, ended, sharded::KINDS.map(|kind| (kind, 0)).into(), cluster.describe())
     } else {
         let mut cluster = Cluster::start(directory, options)?;
-        let mut load = Load::start(cluster.clients(), &mut random);
+        let mut load = Load::start(&cluster, &mut random)?;
         let ended = drive(&mut cluster, &mut load, options, &mut random, &mut injected);
         load.stop()?;
         (load, ended, needed_events(cluster.compactions, cluster.transfers), cluster.describe())

@@ -80,6 +80,9 @@ pub(crate) struct RunArgs {
     /// Breaks linearizability on purpose, for the negative control of `cargo chaos`.
     #[arg(long, hide = true, requires = "until_stdin_closes")]
     pub(crate) planted_bug_stale_reads: bool,
+    /// Also serves quorate's own client, for `cargo chaos --clients`. That port ignores the password.
+    #[arg(long, hide = true, requires = "until_stdin_closes", conflicts_with = "sharded")]
+    pub(crate) serve_clients: Option<Endpoint>,
 }
 
 /// `kv init`.

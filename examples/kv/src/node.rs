@@ -74,6 +74,8 @@ async fn run_single(run: &RunArgs) -> Result<(), String> {
     };
     let service = service.map_err(|error| explain_start(error, args))?;
     let _server = Server::mount(&service, &args.dir, &run.monitoring).map_err(|error| error.to_string())?;
+    let port = run.serve_clients.as_ref().map(|address| service.serve_clients(address));
+    let _port = port.transpose().map_err(|error| error.to_string())?;
     let node = Node::Single { service: service.clone(), has_planted_bug: run.planted_bug_stale_reads };
     let (signalled, orphaned) = (service.clone(), service.clone());
     front.open(node, move || signalled.shutdown_gracefully(), move || orphaned.shutdown())?;

@@ -14,6 +14,11 @@ fn histories_under_all_faults_are_linearizable() {
 }
 
 #[test]
+fn histories_of_clients_that_are_not_members_are_linearizable() {
+    assert_eq!(chaos("--clients"), Verdict::Linearizable);
+}
+
+#[test]
 fn planted_stale_reads_are_found() {
     let verdict = chaos("--planted-bug --seed 1");
     assert!(matches!(&verdict, Verdict::Violated(calls) if calls.contains("get ->")), "{verdict:?}");
