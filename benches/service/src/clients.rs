@@ -1,23 +1,32 @@
-//! The two protocols, each with as little work as possible: the generator shares the cores with the servers.
+//! The protocols of kv and etcd, each with as little work as possible: the generator shares the cores with the servers.
 
 use std::io::Write;
+use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::encoding::{WireType, encode_key, encode_varint};
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
-use crate::{Result, VALUE};
+use crate::Result;
 
 pub trait Client: Sized + 'static {
-    /// Returns once the server has replied on this connection.
-    async fn open(stream: TcpStream) -> Result<Self>;
     /// A round trip that the server answers without its cluster.
     async fn ping(&mut self) -> Result<()>;
-    /// Writes [`VALUE`].
-    async fn put(&mut self, key: &str) -> Result<()>;
-    /// A linearizable read, which must return [`VALUE`].
-    async fn get(&mut self, key: &str) -> Result<()>;
+    async fn put(&mut self, key: &str, value: &Bytes) -> Result<()>;
+    /// A linearizable read, which must return `value`.
+    async fn get(&mut self, key: &str, value: &Bytes) -> Result<()>;
+}
+
+pub async fn connect(address: &str) -> Result<TcpStream> {
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
 }
 
 pub struct Redis {
@@ -26,26 +35,27 @@ pub struct Redis {
 }
 
 impl Client for Redis {
-    async fn open(stream: TcpStream) -> Result<Self> {
+    async fn ping(&mut self) -> Result<()> {
+        self.call(&[b"PING"], &[b"+PONG"]).await
+    }
+
+    async fn put(&mut self, key: &str, value: &Bytes) -> Result<()> {
+        self.call(&[b"SET", key.as_bytes(), value], &[b"+OK"]).await
+    }
+
+    async fn get(&mut self, key: &str, value: &Bytes) -> Result<()> {
+        self.call(&[b"GET", key.as_bytes()], &[format!("${}", value.len()).as_bytes(), value]).await
+    }
+}
+
+impl Redis {
+    /// Returns once the server has replied on this connection.
+    pub async fn open(stream: TcpStream) -> Result<Self> {
         let mut client = Self { stream: BufReader::new(stream), buffer: Vec::new() };
         client.ping().await?;
         Ok(client)
     }
 
-    async fn ping(&mut self) -> Result<()> {
-        self.call(&[b"PING"], &[b"+PONG"]).await
-    }
-
-    async fn put(&mut self, key: &str) -> Result<()> {
-        self.call(&[b"SET", key.as_bytes(), &VALUE], &[b"+OK"]).await
-    }
-
-    async fn get(&mut self, key: &str) -> Result<()> {
-        self.call(&[b"GET", key.as_bytes()], &[b"$256", &VALUE]).await
-    }
-}
-
-impl Redis {
     async fn call(&mut self, words: &[&[u8]], expected_lines: &[&[u8]]) -> Result<()> {
         self.buffer.clear();
         write!(self.buffer, "*{}\r\n", words.len())?;
@@ -66,33 +76,53 @@ impl Redis {
     }
 }
 
+/// Clones share the connection.
+#[derive(Clone)]
 pub struct Etcd(h2::client::SendRequest<Bytes>);
 
 impl Client for Etcd {
-    async fn open(stream: TcpStream) -> Result<Self> {
-        let (requests, mut connection) = h2::client::handshake(stream).await?;
+    async fn ping(&mut self) -> Result<()> {
+        Err("etcd closes a connection that sends many pings".into())
+    }
+
+    async fn put(&mut self, key: &str, value: &Bytes) -> Result<()> {
+        self.call("http://etcd/etcdserverpb.KV/Put", &[key.as_bytes(), value]).await.map(drop)
+    }
+
+    async fn get(&mut self, key: &str, value: &Bytes) -> Result<()> {
+        let reply = self.call("http://etcd/etcdserverpb.KV/Range", &[key.as_bytes()]).await?;
+        let has_value = reply.windows(value.len()).rev().any(|found| found == value);
+        if has_value { Ok(()) } else { Err(format!("unexpected reply: {}", reply.escape_ascii()).into()) }
+    }
+}
+
+impl Etcd {
+    /// Returns once the server has replied on this connection.
+    pub async fn open(stream: impl AsyncRead + AsyncWrite + Unpin + 'static) -> Result<Self> {
+        // The default windows of 64 KiB would limit a connection with many requests.
+        let mut builder = h2::client::Builder::new();
+        builder.initial_window_size(1 << 20).initial_connection_window_size(64 << 20);
+        let (requests, mut connection) = builder.handshake(stream).await?;
         let mut pings = connection.ping_pong().ok_or("the connection has no pings")?;
         tokio::task::spawn_local(connection);
         pings.ping(h2::Ping::opaque()).await?;
         Ok(Self(requests))
     }
 
-    async fn ping(&mut self) -> Result<()> {
-        Err("etcd closes a connection that sends many pings".into())
+    /// As [`open`](Self::open), with mutual TLS. The script has written the files in `keys`.
+    #[allow(deprecated, reason = "rustls has deprecated each way to choose ring")]
+    pub async fn open_secure(stream: TcpStream, keys: &Path) -> Result<Self> {
+        let mut roots = RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_file(keys.join("ca.pem"))?)?;
+        let chain = vec![CertificateDer::from_pem_file(keys.join("etcd.pem"))?];
+        let key = PrivateKeyDer::from_pem_file(keys.join("etcd.key"))?;
+        let mut config =
+            ClientConfig::builder().with_root_certificates(roots).with_client_auth_cert(chain, key)?;
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        let name = stream.peer_addr()?.ip().into();
+        Self::open(TlsConnector::from(Arc::new(config)).connect(name, stream).await?).await
     }
 
-    async fn put(&mut self, key: &str) -> Result<()> {
-        self.call("http://etcd/etcdserverpb.KV/Put", &[key.as_bytes(), &VALUE]).await.map(drop)
-    }
-
-    async fn get(&mut self, key: &str) -> Result<()> {
-        let reply = self.call("http://etcd/etcdserverpb.KV/Range", &[key.as_bytes()]).await?;
-        let has_value = reply.windows(VALUE.len()).rev().any(|found| found == VALUE);
-        if has_value { Ok(()) } else { Err(format!("unexpected reply: {}", reply.escape_ascii()).into()) }
-    }
-}
-
-impl Etcd {
     /// A unary gRPC call, whose message has these fields, numbered from 1.
     async fn call(&mut self, method: &'static str, fields: &[&[u8]]) -> Result<Vec<u8>> {
         // A flag for compression and the length precede the message.

@@ -1,18 +1,25 @@
-//! A closed-loop load generator: each client has its own connection, and one request in progress. The script `run` calls it.
+//! A closed-loop load generator: each client has one request in progress. The script `run` calls it.
 //!
-//! Every reply is checked, and an error ends the run. The result is one line of JSON.
+//! With `resp` and `grpc`, each client has its own connection. With `grpc-tls` and `client`, all share one, as the tasks
+//! of a front end do. Every reply is checked, and an error ends the run. The result is one line of JSON.
 
 mod clients;
+mod store;
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
-use clients::{Client, Etcd, Redis};
+use bytes::Bytes;
+use clients::{Client, Etcd, Redis, connect};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
-const KEYS: usize = 10_000;
-const VALUE: [u8; 256] = [b'v'; 256];
-const USAGE: &str = "usage: load resp|grpc fill|put|get|ping ADDRESS CLIENTS SECONDS";
+const MAX_KEYS: usize = 10_000;
+/// Large values get fewer keys.
+const MAX_BYTES: usize = 32 << 20;
+const USAGE: &str =
+    "usage: load resp|grpc|grpc-tls|client ADDRESS KEYS_DIR fill|put|get|ping CLIENTS SECONDS VALUE_BYTES
+       load node ID PORT KEYS_DIR DIR";
 
 #[derive(Clone, Copy, PartialEq)]
 enum Work {
@@ -23,36 +30,79 @@ enum Work {
     Ping,
 }
 
+#[derive(Clone)]
+struct Load {
+    work: Work,
+    clients: usize,
+    window: Duration,
+    value: Bytes,
+}
+
+impl Load {
+    fn parse(words: &[&str]) -> Result<Self> {
+        let [work, clients, seconds, value_bytes] = words else { return Err(USAGE.into()) };
+        let work = match *work {
+            "fill" => Work::Fill,
+            "put" => Work::Put,
+            "get" => Work::Get,
+            "ping" => Work::Ping,
+            _ => return Err(USAGE.into()),
+        };
+        let value = vec![b'v'; value_bytes.parse::<std::num::NonZero<usize>>()?.get()].into();
+        Ok(Self {
+            work,
+            clients: clients.parse()?,
+            window: Duration::try_from_secs_f64(seconds.parse()?)?,
+            value,
+        })
+    }
+}
+
 fn main() -> Result<()> {
-    let args: Vec<String> = std::env::args().collect();
-    let [_, protocol, work, address, clients, seconds] = &args[..] else { return Err(USAGE.into()) };
-    let work = match work.as_str() {
-        "fill" => Work::Fill,
-        "put" => Work::Put,
-        "get" => Work::Get,
-        "ping" => Work::Ping,
-        _ => return Err(USAGE.into()),
-    };
-    let (clients, window) = (clients.parse()?, Duration::try_from_secs_f64(seconds.parse()?)?);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
-    let tasks = tokio::task::LocalSet::new();
-    match protocol.as_str() {
-        "resp" => tasks.block_on(&runtime, measure::<Redis>(work, address, clients, window)),
-        "grpc" => tasks.block_on(&runtime, measure::<Etcd>(work, address, clients, window)),
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    tokio::task::LocalSet::new().block_on(&runtime, async {
+        match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+            ["node", id, port, keys, directory] => {
+                store::run_node(id.parse()?, port.parse()?, keys.as_ref(), directory.as_ref()).await
+            }
+            [protocol, address, keys, ref load @ ..] => {
+                generate(protocol, address, keys.as_ref(), &Load::parse(load)?).await
+            }
+            _ => Err(USAGE.into()),
+        }
+    })
+}
+
+async fn generate(protocol: &str, address: &str, keys: &Path, load: &Load) -> Result<()> {
+    match protocol {
+        "resp" => measure(load, async || Redis::open(connect(address).await?).await).await,
+        "grpc" => measure(load, async || Etcd::open(connect(address).await?).await).await,
+        "grpc-tls" => {
+            let shared = Etcd::open_secure(connect(address).await?, keys).await?;
+            measure(load, async || Ok(shared.clone())).await
+        }
+        "client" => {
+            let shared = store::connect(address, keys).await?;
+            measure(load, async || Ok(shared.clone())).await
+        }
         _ => Err(USAGE.into()),
     }
 }
 
-async fn measure<C: Client>(work: Work, address: &str, clients: usize, window: Duration) -> Result<()> {
+async fn measure<C: Client>(load: &Load, open: impl AsyncFn() -> Result<C>) -> Result<()> {
     let mut connections = Vec::new();
-    for _ in 0..clients {
-        let stream = tokio::net::TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
-        connections.push(C::open(stream).await?);
+    for _ in 0..load.clients {
+        connections.push(open().await?);
     }
     let start = Instant::now();
     let spawn = |(first, client)| {
-        tokio::task::spawn_local(run(client, work, (first..).step_by(clients), start + window))
+        tokio::task::spawn_local(run(
+            client,
+            load.clone(),
+            (first..).step_by(load.clients),
+            start + load.window,
+        ))
     };
     let tasks: Vec<_> = connections.into_iter().enumerate().map(spawn).collect();
     let mut latencies = Vec::new();
@@ -70,20 +120,21 @@ async fn measure<C: Client>(work: Work, address: &str, clients: usize, window: D
 /// Runs one client, and returns the latency of each request.
 async fn run(
     mut client: impl Client,
-    work: Work,
+    Load { work, value, .. }: Load,
     numbers: impl Iterator<Item = usize>,
     end: Instant,
 ) -> Result<Vec<Duration>> {
+    let keys = (MAX_BYTES / value.len()).clamp(1, MAX_KEYS);
     let mut latencies = Vec::new();
     for number in numbers {
         // A prime factor scatters the requests over all keys.
-        let key = format!("key-{:08}", number * 7919 % KEYS);
+        let key = format!("key-{:08}", number * 7919 % keys);
         let sent = Instant::now();
         match work {
-            Work::Fill if number >= KEYS => break,
+            Work::Fill if number >= keys => break,
             Work::Put | Work::Get | Work::Ping if sent >= end => break,
-            Work::Fill | Work::Put => client.put(&key).await?,
-            Work::Get => client.get(&key).await?,
+            Work::Fill | Work::Put => client.put(&key, &value).await?,
+            Work::Get => client.get(&key, &value).await?,
             Work::Ping => client.ping().await?,
         }
         latencies.push(sent.elapsed());
