@@ -366,7 +366,16 @@ impl Spec for ResourcesSpec {
 
     fn observe(&self, seen: &Observation<'_, Self>, history: &mut History) -> Result<(), &'static str> {
         match seen.event {
-            Event::Started => history.dispatcher = Some(self.dispatcher(&seen.before.0)),
+            Event::Started => {
+                history.dispatcher = Some(self.dispatcher(&seen.before.0));
+                // No transaction begins before the first scan. The databases are still empty, so it ends at once.
+                let is_empty = !history.has_run;
+                for slot in self.slots().filter(|_| is_empty) {
+                    history.dispatch(|dispatcher, out| {
+                        dispatcher.listed(slot, Ok(Vec::new()), Time::ZERO, out)
+                    })?;
+                }
+            }
             Event::Requested(step) => history.take(self, step)?,
             _ => {}
         }

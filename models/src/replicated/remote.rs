@@ -25,6 +25,8 @@ const BEGIN: RequestId = RequestId(90);
 const CUT: RequestId = RequestId(91);
 const DEADLINE: RequestId = RequestId(92);
 const RESTART: RequestId = RequestId(93);
+/// A cut, after which the client reaches no node before its deadline.
+const OUTAGE: RequestId = RequestId(94);
 /// Each start of the client has this many request ids. The number is even, so the client begins at node 0.
 const IDS_PER_START: u64 = 100;
 const TIMEOUT: Duration = Duration::from_secs(3600);
@@ -94,6 +96,7 @@ impl RemoteClient {
             (BEGIN, self.calls.len() < calls.len() && (!is_prologue || self.caller.is_idle())),
             (CUT, is_busy && *cuts > 0),
             (DEADLINE, is_busy && *deadlines > 0),
+            (OUTAGE, is_busy && *deadlines > 0),
             (RESTART, is_busy && *restarts > 0),
         ];
         let events = events.into_iter().filter(move |(_, may_happen)| *may_happen && node == NodeId(0));
@@ -108,7 +111,10 @@ impl RemoteClient {
                 self.script.cuts -= 1;
                 self.cut();
             }
-            Request::Status { id: DEADLINE } => {
+            Request::Status { id: id @ (DEADLINE | OUTAGE) } => {
+                if id == OUTAGE {
+                    self.cut();
+                }
                 self.script.deadlines -= 1;
                 self.now = self.now.after(TIMEOUT);
             }
