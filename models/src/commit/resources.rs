@@ -372,7 +372,7 @@ impl Spec for ResourcesSpec {
                 let is_empty = !history.has_run;
                 for slot in self.slots().filter(|_| is_empty) {
                     history.dispatch(|dispatcher, out| {
-                        dispatcher.listed(slot, Ok(Vec::new()), Time::ZERO, out)
+                        dispatcher.listed(slot, Ok(Vec::new()), Time::ZERO, out);
                     })?;
                 }
             }
