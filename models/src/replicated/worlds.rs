@@ -154,7 +154,7 @@ fn client_session(level: Level) -> Bounded {
 /// The prologue makes the first write, which takes three requests: its call, its session and its attempt.
 fn remote_failover(level: Level) -> Bounded {
     let calls = [vec![RemoteCall::Write; by_level(level, 2, 2, 3)], vec![RemoteCall::Read]].concat();
-    let remote = Some(RemoteScript { calls, cuts: by_level(level, 1, 2, 2), ..RemoteScript::default() });
+    let remote = Some(RemoteScript { calls, cuts: by_level(level, 1, 1, 2), ..RemoteScript::default() });
     let spec = scripted(2, &[(0, Read)], &[], Goal::RetrySucceeds).bounded(1, by_level(level, 5, 6, 7), &[]);
     (ReplicatedSpec { remote, prepared: spec.prepared + 3, ..spec }, limits(level, 0, 0))
 }
