@@ -44,7 +44,8 @@ impl StateMachine for Store {
 /// line: an empty one with whether it leads, and a load with the figures of its local `Service`.
 pub async fn run_node(id: u16, port: u16, keys: &Path, directory: &Path) -> Result<()> {
     let nodes = (1..=3).map(|node: u16| (NodeId(node.into()), format!("127.0.0.1:{}", port + 5 + node)));
-    let (me, tls) = (NodeId(id.into()), Tls::from_secret_file(keys.join("secret"))?);
+    let me = NodeId(id.into());
+    let tls = Tls::from_secret_file(keys.join("secret"))?;
     if id == 1 {
         std::fs::write(keys.join("client.pem"), tls.client_key(CLUSTER)?)?;
     }

@@ -243,7 +243,8 @@ fn call_remotely(
     logs: &mut [ClientLog<KvOperation, KvOutcome>],
     calls: &[(Key, KvOperation)],
 ) -> Result<usize, String> {
-    let (mut replies, mut acknowledged) = (Vec::new(), 0);
+    let mut replies = Vec::new();
+    let mut acknowledged = 0;
     for (log, (key, operation)) in logs.iter_mut().zip(calls) {
         log.called(shared.now(), *key, operation.clone()).map_err(|error| error.to_string())?;
         replies.push(remote.call(*key, operation));

@@ -13,7 +13,7 @@ use core::marker::PhantomData;
 use core::time::Duration;
 use std::sync::Arc;
 
-use self::connection::Dialling;
+use self::connection::Connector;
 use self::runner::{Runner, RunnerHandle};
 use super::Reply;
 use super::reply::{Untyped, Value};
@@ -122,11 +122,11 @@ impl ClientSetup {
             endpoints.map_err(|error| invalid("nodes", format!("has an invalid address: {error}")))?;
         let caller =
             Caller::new(CallerConfig::new(endpoints.len()), random()).map_err(StartError::Options)?;
-        let dialling = Dialling::new(self.options, endpoints, application);
+        let connector = Connector::new(self.options, endpoints, application);
         #[cfg(feature = "driver-tls")]
-        let dialling =
-            dialling.with_key(self.key.transpose().map_err(|error| invalid("key_file", error.to_string()))?);
-        Ok(Runner::start(caller, dialling)?)
+        let connector =
+            connector.with_key(self.key.transpose().map_err(|error| invalid("key_file", error.to_string()))?);
+        Ok(Runner::start(caller, connector)?)
     }
 }
 

@@ -12,7 +12,9 @@ use crate::same_values;
 
 #[test]
 fn messages() {
-    let (id, session, timeout) = (RequestId(1), SessionId(2), Duration::from_millis(1500));
+    let id = RequestId(1);
+    let session = SessionId(2);
+    let timeout = Duration::from_millis(1500);
     let value = || encode_value(Encoding::Checked, &7_u64).unwrap();
     let to_node = vec![
         ToNode::Hello { version: 1, application: "shop".to_owned() },

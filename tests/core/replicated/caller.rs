@@ -117,7 +117,8 @@ fn calls_end_once_all_nodes_have_rejected_the_client() {
 #[test]
 fn calls_beyond_the_limits_wait_and_then_fail() {
     let mut config = CallerConfig::new(1);
-    (config.max_in_flight, config.max_calls) = (1, 2);
+    config.max_in_flight = 1;
+    config.max_calls = 2;
     let mut caller = Caller::new(config, 0).unwrap();
     let [.., third] = [0; 3].map(|query| caller.read(query, TIMEOUT, at(0)));
     let refusal = failed(third, Error::NotApplied(Cause::Full));

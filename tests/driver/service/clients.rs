@@ -201,7 +201,8 @@ fn unread_responses_end_their_connection() {
     let command = encode_value(Encoding::Checked, &(4_usize << 20)).unwrap();
     // The responses would take 160 MB. A write to the socket fails once the node has closed it.
     let is_closed = (0..40).map(RequestId).any(|id| {
-        let (number, command) = (session.begin(), command.clone());
+        let number = session.begin();
+        let command = command.clone();
         let applied = service.applied_after(service.applied());
         let sent = send(&mut deaf, &ToNode::Write { id, timeout: Duration::MAX, number, command });
         _ = applied.wait_timeout(Duration::from_millis(200));

@@ -72,7 +72,8 @@ fn run(run: &mut Run) {
 fn judge_deadlines(group: &mut Group, node: NodeId, dice: &mut Dice) {
     let overdue = Err(Error::NotApplied(Cause::TimedOut));
     for (patience, expected) in [(ms(0), overdue), (ms(TIMEOUT_MS), Ok(()))] {
-        let (command, deadline) = (Command::default(), group.cluster.now.after(patience));
+        let command = Command::default();
+        let deadline = group.cluster.now.after(patience);
         let before = group.replica(node).state().summary.writes;
         let id = group.ask(node, |id| Request::Write { id, command, number: None }.with_deadline(deadline));
         assert_eq!(group.result(node, id), expected, "a write with {patience:?}");

@@ -37,7 +37,7 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const WRITE_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// What all connections of one client share.
-pub(super) struct Dialling {
+pub(super) struct Connector {
     pub(super) options: Options,
     link: AnyLink,
     /// For each address, its dialer and the number of connections so far.
@@ -47,7 +47,7 @@ pub(super) struct Dialling {
     key: Option<ClientKey>,
 }
 
-impl Dialling {
+impl Connector {
     pub(super) fn new(options: Options, endpoints: Vec<Endpoint>, application: &'static str) -> Self {
         let dialing = Dialing::new(&options);
         let node = |(endpoint, number): (Endpoint, u64)| {
@@ -139,7 +139,7 @@ impl Connection {
 
     /// Runs the connection to its end. Returns the cause if the node has refused it.
     async fn talk(self: &Arc<Self>, runner: &Arc<Runner>) -> io::Result<Cause> {
-        let Dialling { options, link, nodes, .. } = &runner.dialling;
+        let Connector { options, link, nodes, .. } = &runner.connector;
         let (endpoint, dialer, attempts) = &nodes[self.position];
         let cancelled = self.outbox.until(|outbox| outbox.is_ending.then_some(()));
         let duplex = dialer.connect(link, attempts.fetch_add(1, Ordering::Relaxed), cancelled).await?;
@@ -192,15 +192,15 @@ impl Connection {
         runner: &Arc<Runner>,
         reader: &mut FrameReader<'_>,
     ) -> io::Result<ToClient> {
-        let dialling = &runner.dialling;
+        let connector = &runner.connector;
         runner.report(self, |caller, now| caller.on_keep_alive(now));
         #[cfg(feature = "driver-tls")]
-        if let Some(key) = &dialling.key {
-            key.connect(reader, &dialling.options).await?;
+        if let Some(key) = &connector.key {
+            key.connect(reader, &connector.options).await?;
             runner.report(self, |caller, now| caller.on_keep_alive(now));
         }
         reader
-            .greet(&ToNode::Hello { version: VERSION, application: dialling.application.to_owned() })
+            .greet(&ToNode::Hello { version: VERSION, application: connector.application.to_owned() })
             .await?;
         loop {
             if let Some(message) = reader.next()? {
@@ -232,7 +232,8 @@ impl Connection {
     }
 
     fn start_writer(self: &Arc<Self>, runner: &Arc<Runner>, half: WriteHalf) -> io::Result<()> {
-        let (connection, owner) = (Arc::clone(self), Arc::clone(runner));
+        let connection = Arc::clone(self);
+        let owner = Arc::clone(runner);
         runner.tasks.spawn("client-out".to_owned(), None, async move {
             let _closes = OnDrop(|| connection.close());
             let _ = connection.write(&owner, half).await;

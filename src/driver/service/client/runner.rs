@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex};
 
-use super::connection::{Connection, Dialling};
+use super::connection::{Connection, Connector};
 use crate::driver::runtime::monitor::Monitor;
 use crate::driver::runtime::{OnDrop, Tasks, lock};
 use crate::driver::service::reply::{Promise, Untyped, Value};
@@ -42,7 +42,10 @@ impl RunnerHandle {
 impl Drop for RunnerHandle {
     fn drop(&mut self) {
         let mut is_idle = false;
-        self.0.step(|state, _| (state.has_handle, is_idle) = (false, state.caller.is_idle()));
+        self.0.step(|state, _| {
+            state.has_handle = false;
+            is_idle = state.caller.is_idle();
+        });
         // A command-line tool exits now. If the request that ends its session were not sent by then, many runs in a
         // minute would fill the cluster's table of sessions.
         if is_idle {
@@ -55,7 +58,7 @@ pub(super) struct Runner {
     state: Mutex<State>,
     /// Set when the timer task must look at the state again.
     alarm: Monitor<bool>,
-    pub(super) dialling: Dialling,
+    pub(super) connector: Connector,
     pub(super) tasks: Arc<Tasks>,
 }
 
@@ -77,13 +80,14 @@ impl State {
 }
 
 impl Runner {
-    pub(super) fn start(caller: BytesCaller, dialling: Dialling) -> io::Result<Arc<RunnerHandle>> {
+    pub(super) fn start(caller: BytesCaller, connector: Connector) -> io::Result<Arc<RunnerHandle>> {
         let promises = BTreeMap::new();
         let state =
             State { caller, promises, connection: None, wakes_at: None, has_handle: true, is_stopped: false };
-        let tasks = Tasks::new(dialling.options.runtime.clone(), |_| {});
-        let runner = Arc::new(Self { state: Mutex::new(state), alarm: Monitor::default(), dialling, tasks });
-        let (timer, owner) = (Arc::clone(&runner), Arc::clone(&runner));
+        let tasks = Tasks::new(connector.options.runtime.clone(), |_| {});
+        let runner = Arc::new(Self { state: Mutex::new(state), alarm: Monitor::default(), connector, tasks });
+        let timer = Arc::clone(&runner);
+        let owner = Arc::clone(&runner);
         let stops = OnDrop(move || owner.stop());
         runner.tasks.spawn("client".to_owned(), None, async move {
             let _stops = stops;
@@ -133,7 +137,8 @@ impl Runner {
 
     /// Applies `input`, and carries out the caller's actions.
     fn step(self: &Arc<Self>, input: impl FnOnce(&mut State, Time)) {
-        let (mut wakers, mut dialled) = (Vec::new(), None);
+        let mut wakers = Vec::new();
+        let mut dialled = None;
         let mut guard = lock(&self.state);
         let state = &mut *guard;
         let now = self.tasks.runtime.now();
@@ -170,7 +175,8 @@ impl Runner {
             self.alarm.change(|is_set| *is_set = true);
         }
         if let Some(connection) = dialled {
-            // If no thread can start, the caller takes the silence for a dead node, and tries again.
+            // The system may refuse to start a thread. This connection then never reports anything, so the `Caller`
+            // gives it up after its `silence_timeout` and dials again. That is why we can ignore the error.
             let _ = self.tasks.spawn("client-in".to_owned(), None, connection.run(Arc::clone(self)));
         }
         wakers.into_iter().for_each(Waker::wake);

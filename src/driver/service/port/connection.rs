@@ -84,7 +84,8 @@ impl Connection {
             close,
         });
         let _closes = OnDrop(|| connection.close());
-        let (writer, half) = (Arc::clone(&connection), reader.split()?);
+        let writer = Arc::clone(&connection);
+        let half = reader.split()?;
         port.tasks.spawn("client-out".to_owned(), None, async move {
             let _closes = OnDrop(|| writer.close());
             let _ = writer.write(half).await;
@@ -202,8 +203,10 @@ impl Connection {
             if results.as_ref().is_some_and(Vec::is_empty) {
                 return Ok(());
             }
-            let (results, now) = (results.unwrap_or_default(), runtime.now());
-            // A long query stalls the node. If its own client left, it would stall the next node too.
+            let results = results.unwrap_or_default();
+            let now = runtime.now();
+            // A node that runs a long query reports that it is not ready. The client of that query must stay, or it
+            // would send the query to the next node and stall that one too.
             if results.iter().any(|(_, it)| it.is_ok())
                 || self.queries.is_running(now)
                 || self.port.is_ready()

@@ -75,7 +75,8 @@ impl Port {
             Ok(Ok(())) if !self.is_ready() => PortRefusal::NotReady,
             Ok(Ok(())) => {
                 self.slots.recognise(id);
-                let (sessions, max_request_bytes) = (settings.sessions, settings.max_request_bytes);
+                let sessions = settings.sessions;
+                let max_request_bytes = settings.max_request_bytes;
                 reader.greet(&ToClient::Welcome { version: VERSION, sessions, max_request_bytes }).await?;
                 return Connection::run(self, reader, duplex.closer).await;
             }

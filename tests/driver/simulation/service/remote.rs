@@ -73,7 +73,8 @@ fn workload_of_remote_clients() {
     let paths = ["service: write not applied", "service: write of unknown outcome applied"];
     Simulation::new(0..40).time_limit(TIME_LIMIT).must_reach(paths).run(async |sim| {
         let nodes = sim.nodes(3, |boot| open(boot, super::setup(boot)));
-        let (judge, cluster) = (Clients::new(sim, &nodes, 0), cluster_id(&nodes).await);
+        let judge = Clients::new(sim, &nodes, 0);
+        let cluster = cluster_id(&nodes).await;
         let front_end = async |_| {
             let mut client = connect(cluster, &nodes.all());
             while sim.faults_continue() {
@@ -110,7 +111,8 @@ async fn longest_write(sim: Sim, fault: fn(&SimNode<Open<Counter>>) -> Fault) ->
     let leader = nodes.retry(async |node| node.service.status().await).await.leader.unwrap();
     let followers: Vec<_> = nodes.all().into_iter().filter(|node| node.id() != leader).collect();
     let client = connect(cluster_id(&nodes).await, &followers);
-    let (mut sum, mut longest) = (client.write(1).await.unwrap(), Duration::ZERO);
+    let mut sum = client.write(1).await.unwrap();
+    let mut longest = Duration::ZERO;
     for follower in &followers {
         sim.inject(fault(follower));
         let began = sim.now();

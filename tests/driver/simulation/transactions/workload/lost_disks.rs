@@ -22,7 +22,8 @@ fn a_new_disk_splits_no_transfer() {
         // A coordinator stops when it finds a branch that its store cannot have begun.
         sim.tolerate_node_errors();
         let bank = Bank { sim, databases: Databases::new(sim), transfers: RefCell::default() };
-        let (databases, all_losses) = (bank.databases.clone(), COORDINATORS.map(|_| AtomicU32::new(0)));
+        let databases = bank.databases.clone();
+        let all_losses = COORDINATORS.map(|_| AtomicU32::new(0));
         let coordinators = sim.nodes(COORDINATORS.len(), move |boot| {
             let losses = &all_losses[COORDINATORS.iter().position(|node| *node == boot.me()).unwrap()];
             if !boot.is_first() && sim.one_in(STARTS_PER_LOSS) {
