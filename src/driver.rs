@@ -172,7 +172,6 @@ pub use event_loop::disk::StoreDamage;
 pub use event_loop::error::{NodeError, RequestError, StartError};
 pub use event_loop::health::{NodeCondition, NodeHealth};
 pub use event_loop::node::{Handle, Notices, Stopped, start, start_recovered};
-pub use event_loop::stored_node::{LoopAction, poll_with_store};
 pub use network::dialer::Resolver;
 pub use network::endpoint::{Endpoint, InvalidEndpoint};
 pub use network::link;

@@ -146,14 +146,11 @@
 //! // 2. Carry out the actions. No sum is reported before it is durable.
 //! while let Some(action) = node.poll(now) {
 //!     match action {
-//!         TypedAction::Write(records) => {
-//!             // Group commit: the records of both requests share one sync.
-//!             records.iter().try_for_each(|record| disk.apply(record.clone()))?;
-//!             node.written(records); // on failure drop the node instead, and recover
-//!         }
+//!         // Group commit: the records of both requests share one job. If it fails, drop the node, and recover.
+//!         TypedAction::Store(job) => node.done(job.run(&mut disk)?, now),
 //!         TypedAction::Notify(sum) => told.push(sum),
 //!         TypedAction::Send { .. } => {} // to the network, which may lose it
-//!         TypedAction::Load { .. } | TypedAction::Measure => {} // this machine has no log and no quota
+//!         TypedAction::Warn(warning) => eprintln!("{warning}"),
 //!     }
 //! }
 //! // 3. Wait for a message, a request, or `node.deadline()`; then poll again.

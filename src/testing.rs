@@ -1,7 +1,8 @@
 //! A cluster in memory, for tests of your own application: nodes with disks, a network with message loss and
 //! partitions, crashes and recovery, and virtual time.
 //!
-//! To test an application on the driver, with its adapters, sockets and files, use the module `simulation`.
+//! To test an application on the driver, with its adapters, sockets and files, use the module `simulation`. To test
+//! the application of your own event loop, on real packets and encoded disks, use `WireCluster`.
 //!
 //! A [`Cluster`] runs any machine that [recovers](crate::durable::Recover), behind the shipped
 //! [ledger](crate::ledger). It is deterministic: there is no thread, socket or clock, and random numbers come from a

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate::durable::{Image, Record, Recover};
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::machine::{Machine, Origin, RecordOf};
-use quorate::node::{TypedAction, TypedNode};
+use quorate::node::{JobDoneOf, StoreJob, TypedAction, TypedNode};
 use quorate::raft::{self, Index};
 use quorate::replicated::{
     Config, Error, Member, Message, Notice, Operation, Replica, Request, StateMachine,
@@ -62,7 +62,7 @@ struct Server {
 enum Arrival {
     Write(RequestId, String),
     Message(NodeId, Option<Origin>, Message),
-    Synced(Vec<RecordOf<Replica<Tally>>>),
+    Synced(JobDoneOf<Replica<Tally>>),
 }
 
 impl Cluster {
@@ -118,21 +118,18 @@ impl Cluster {
             let now = server.pay(costs.apply);
             match server.node.poll(now) {
                 Some(TypedAction::Send { to, origin, message }) => self.send(me, to, origin, message, now),
-                Some(TypedAction::Write(records)) => {
-                    let bytes: u32 = records.iter().map(appended_bytes).sum();
-                    // No node crashes, so a load may already see these records.
-                    for record in &records {
-                        server.disk.apply(record.clone()).expect("a replica writes valid records");
-                    }
+                Some(TypedAction::Store(StoreJob::Write(job))) => {
+                    let bytes: u32 = job.records().iter().map(appended_bytes).sum();
+                    let done =
+                        StoreJob::Write(job).run(&mut server.disk).expect("a replica writes valid records");
                     self.schedule(
                         me,
                         now.after(costs.sync + costs.stored_byte * bytes),
-                        Arrival::Synced(records),
+                        Arrival::Synced(done),
                     );
                 }
-                Some(TypedAction::Load { log, from, upto }) => {
-                    let entries = server.disk.range(log, from..=upto).cloned().collect();
-                    server.node.loaded(log, from, entries, now);
+                Some(TypedAction::Store(job)) => {
+                    server.node.done(job.run(&mut server.disk).expect("only a write can fail"), now);
                 }
                 Some(TypedAction::Notify(Notice::Applied { id, response })) => {
                     self.answers.push(Answer { id, ended: now, result: Ok(response) });
@@ -140,7 +137,7 @@ impl Cluster {
                 Some(TypedAction::Notify(Notice::Failed { id, error })) => {
                     self.answers.push(Answer { id, ended: now, result: Err(error) });
                 }
-                Some(TypedAction::Notify(_) | TypedAction::Measure) => {}
+                Some(TypedAction::Notify(_) | TypedAction::Warn(_)) => {}
                 None => break,
             }
         }
@@ -203,7 +200,7 @@ impl Server {
                     Arrival::Message(from, origin, message) => {
                         _ = self.node.receive(from, origin, message, now);
                     }
-                    Arrival::Synced(records) => self.node.written(records),
+                    Arrival::Synced(done) => self.node.done(done, now),
                 }
             }
         }

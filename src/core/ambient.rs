@@ -19,15 +19,16 @@ use std::time::SystemTime;
 use crate::clock::Epoch;
 #[cfg(feature = "coordination")]
 use crate::coordination::UnixMillis;
+use crate::durable::Identity;
 #[cfg(feature = "events")]
 use crate::events::{EventId, NewEvent};
+use crate::node::WireOptions;
 
 /// The clock and the random number generator that a simulation provides instead of the operating system's.
 #[cfg(feature = "testing")]
 #[derive(Clone, Copy)]
 struct Replacement {
     wall_clock: fn() -> SystemTime,
-    #[allow(dead_code, reason = "not every family draws numbers")]
     entropy: fn() -> u64,
 }
 
@@ -49,7 +50,6 @@ fn wall_clock() -> SystemTime {
 }
 
 /// A random 64-bit number, seeded by the operating system. It is not suitable for secrets.
-#[cfg(any(feature = "crdt", feature = "events"))]
 fn entropy() -> u64 {
     use std::hash::{BuildHasher, RandomState};
 
@@ -61,6 +61,18 @@ fn entropy() -> u64 {
     // process id and the time. In a browser the seed is a constant, and these two calls panic. That is
     // intended: a CRDT replica that got the same `Epoch` twice would lose changes.
     RandomState::new().hash_one((std::process::id(), wall_clock()))
+}
+
+impl WireOptions {
+    /// The default options for one start of a node, with a seed from the operating system.
+    #[must_use]
+    #[cfg_attr(
+        all(target_family = "wasm", not(target_os = "emscripten")),
+        deprecated = "panics in WebAssembly: let the host draw the number, and use `with_seed`"
+    )]
+    pub fn new(identity: Identity, max_packet_bytes: usize) -> Self {
+        Self::with_seed(identity, max_packet_bytes, entropy())
+    }
 }
 
 #[cfg(feature = "crdt")]

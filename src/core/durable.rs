@@ -21,7 +21,7 @@ use crate::Run;
 use crate::id::{CellId, LogId, NodeId};
 use crate::machine::Machine;
 
-pub use identity::{IDENTITY, Identity};
+pub use identity::{IDENTITY, Identity, OwnedState};
 pub use journal::{JOURNAL, Journal, Limits, compact};
 
 use logs::Logs;
@@ -309,11 +309,6 @@ pub trait Recover: Machine {
         stored: &(impl DurableState<Self::Cell, Self::Entry> + ?Sized),
         applied: u64,
     ) -> Result<Self, RecoverError>;
-
-    /// Prepares `config` for another start in a test, if each start needs a new value. Does nothing by default.
-    fn renew(config: &mut Self::Config) {
-        let _ = config;
-    }
 
     /// Checks the machine against its disk: would recovery from `image` restore the durable state that this machine
     /// expects? Call it only when every record that the machine emitted is durable.

@@ -136,6 +136,13 @@ where
         }
     }
 
+    fn seed_config(config: &mut Self::Config, seed: u64) {
+        match config {
+            Either::Left(config) => A::seed_config(config, seed),
+            Either::Right(config) => B::seed_config(config, seed),
+        }
+    }
+
     fn fit_to_messages(
         config: &mut Self::Config,
         max_bytes: usize,
@@ -143,6 +150,13 @@ where
         match config {
             Either::Left(config) => A::fit_to_messages(config, max_bytes),
             Either::Right(config) => B::fit_to_messages(config, max_bytes),
+        }
+    }
+
+    fn member_address(&self, node: NodeId) -> Option<&[u8]> {
+        match self {
+            Self::Left(machine) => machine.member_address(node),
+            Self::Right(machine) => machine.member_address(node),
         }
     }
 
@@ -252,13 +266,6 @@ where
                 B::recover(config, &StoredSide::new(stored, Either::into_right, Either::into_right), applied)
                     .map(Self::Right)
             }
-        }
-    }
-
-    fn renew(config: &mut Self::Config) {
-        match config {
-            Either::Left(config) => A::renew(config),
-            Either::Right(config) => B::renew(config),
         }
     }
 

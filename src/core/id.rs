@@ -58,7 +58,7 @@ id!(
     "cell-"
 );
 id!(
-    /// Names a durable log of one machine.
+    /// Names a durable log of one machine. The ids 253 and 254 are reserved.
     LogId(u8),
     "log-"
 );

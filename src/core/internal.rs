@@ -91,7 +91,7 @@ pub mod wire {
     }
 
     pub fn name_announcement(address: Address, name: &str) -> Vec<u8> {
-        crate::wire::frame::name_announcement(address, name)
+        crate::wire::frame::name_announcement(address, name.as_bytes())
     }
 
     #[inline]

@@ -144,6 +144,11 @@ impl<K: Payload + Ord, V: Payload> Machine for Registers<K, V> {
         Some(launch.me)
     }
 
+    /// The number changes even with a seed of 0, which `testing::Node` passes at a restart.
+    fn seed_config(launch: &mut Launch, seed: u64) {
+        launch.entropy = launch.entropy.wrapping_add(1 << 32) ^ seed;
+    }
+
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         let mut bytes = 0_u64;
         let measured = InnerContext::<Self, _, _, _>::new(cx, |effect, cx| {
@@ -377,10 +382,6 @@ impl<K: Payload + Ord, V: Payload> Recover for Registers<K, V> {
             is_timer_set: false,
             backlog: Backlog::default(),
         })
-    }
-
-    fn renew(launch: &mut Launch) {
-        launch.entropy = launch.entropy.wrapping_add(1 << 32);
     }
 
     fn check_durable_state(&self, image: &Image<Cell, Entry<K, V>>) -> Result<(), &'static str> {

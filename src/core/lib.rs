@@ -25,7 +25,7 @@ extern crate alloc;
 #[cfg(feature = "check")]
 extern crate self as quorate;
 
-#[cfg(all(feature = "std", any(feature = "coordination", feature = "crdt", feature = "events")))]
+#[cfg(feature = "std")]
 mod ambient;
 #[cfg(feature = "crdt")]
 pub mod clock;

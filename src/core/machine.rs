@@ -94,6 +94,12 @@ pub trait Machine: Sized {
         None
     }
 
+    /// Mixes `seed` into each number of `config` that must differ from one start to the next, such as the epoch of a CRDT replica.
+    /// A node calls this before it recovers the machine. By default, nothing changes.
+    fn seed_config(config: &mut Self::Config, seed: u64) {
+        let _ = (config, seed);
+    }
+
     /// Adapts the limits in `config` to a transport whose encoded messages have at most `max_bytes`. By default, nothing changes.
     ///
     /// # Errors
@@ -126,6 +132,13 @@ pub trait Machine: Sized {
     fn is_urgent(message: &Self::Message) -> bool {
         let _ = message;
         false
+    }
+
+    /// The address of `node` in the machine's own list of members, if it has one. A node sends packets there.
+    #[must_use]
+    fn member_address(&self, node: NodeId) -> Option<&[u8]> {
+        let _ = node;
+        None
     }
 
     /// What identifies this node beyond its configured ids. A driver sends it beside the messages: the value that

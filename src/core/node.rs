@@ -1,7 +1,7 @@
 //! A node to poll: runs any [`Machine`](crate::machine::Machine) in your own event loop, on your own transport and store (sans-I/O).
 //!
-//! Packets, requests, finished writes and the time go in. Packets to send, batches to write, loads, notices and the next deadline
-//! come out. The node does the rest: write-ahead ordering, group commit, timers, and the checks of its peers.
+//! Packets, requests, finished [jobs](StoreJob) and the time go in. Packets to send, jobs for the store, notices and the next
+//! deadline come out. The node does the rest: write-ahead ordering, group commit, timers, and the addresses and checks of its peers.
 //!
 //! | type | exchanges | use it if |
 //! |---|---|---|
@@ -27,9 +27,8 @@
 //! let mut now = Time::ZERO;
 //! while !node.machine().is_leader() {
 //!     while let Some(action) = node.poll(now) {
-//!         if let TypedAction::Write(records) = action {
-//!             records.iter().try_for_each(|record| disk.apply(record.clone()))?;
-//!             node.written(records);
+//!         if let TypedAction::Store(job) = action {
+//!             node.done(job.run(&mut disk)?, now);
 //!         }
 //!     }
 //!     now = now.max(node.deadline().ok_or("no timer is set")?);
@@ -37,29 +36,17 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! # A database on bare Raft
-//! A node cannot run the state on disk of `quorate::driver`. If you apply the entries of `Raft` to a database yourself, you have the
-//! duties in the section "Bare Raft" of [`docs/embed/event-loop.md`], and also these:
-//!
-//! 1. **Store the applied index in the transaction of its commands.** Otherwise a crash skips or repeats some.
-//! 2. **Classify each error.** A violated constraint occurs at all nodes, and is a result. A failed disk must stop its node.
-//! 3. **Compact the log with an empty snapshot**, since the data are in the database already.
-//! 4. **Sync the database before that snapshot.** After a power cut, the log could not supply the lost entries.
-//! 5. **Serve copies of the database over a connection of your own.** The empty snapshot gives a follower no data.
-//! 6. **After `Restore`, find a peer whose copy has reached the snapshot's index.** An older copy leaves a gap.
-//! 7. **Install the copy in one atomic step**, such as the rename of a synced directory.
-//! 8. **Store a second index for `recover`.** A copy may be ahead of the node's log, and `recover` refuses an index beyond that log. Skip the
-//!    entries up to the copy's own index.
-//! 9. **Send `Restored` from another thread than the one that takes notices.** The driver refuses requests while too many notices wait.
-//!
-//! One risk remains. The leader counts a follower as caught up once it has the empty snapshot. So promote a new member only after its copy has arrived.
-//!
 //! [`docs/embed/event-loop.md`]: ../../quorate/manual/event_loop/index.html
 
+#[cfg(feature = "wire")]
+mod addresses;
+mod blocking;
 mod draws;
 pub(crate) mod duties;
 #[cfg(feature = "wire")]
 mod framed;
+mod job;
+
 #[cfg(feature = "wire")]
 mod options;
 #[cfg(feature = "wire")]
@@ -68,12 +55,22 @@ pub(crate) mod provenance;
 mod reassembly;
 #[cfg(feature = "wire")]
 mod receive;
+mod schedule;
 mod typed;
+#[cfg(feature = "wire")]
+mod warning;
 
 #[cfg(feature = "wire")]
+pub use addresses::PeerAddress;
+pub use blocking::{BlockingStore, DiskSpace};
+#[cfg(feature = "wire")]
 pub use framed::{WireAction, WireNode};
+pub use job::{ClaimJob, JobDone, LoadJob, MeasureJob, StoreJob, StoreWarning, WriteJob};
 #[cfg(feature = "wire")]
 pub use options::{WireOptions, WireStartError};
 #[cfg(feature = "wire")]
-pub use receive::{InboundStream, PacketError};
+pub use receive::{InboundStream, StreamStep};
+pub use schedule::{JobDoneOf, StoreJobOf};
 pub use typed::{TypedAction, TypedNode};
+#[cfg(feature = "wire")]
+pub use warning::{NodeWarning, PacketError};

@@ -430,6 +430,10 @@ impl<C: Payload> Machine for Raft<C> {
         Arc::make_mut(&mut member.config).fit_to_messages(max_bytes)
     }
 
+    fn member_address(&self, node: NodeId) -> Option<&[u8]> {
+        self.membership().get(node).map(|member| &*member.address)
+    }
+
     fn origin(&self) -> Option<Origin> {
         self.registered_store(self.me).map(|store| Origin::new(store.0, self.cluster_identity()))
     }

@@ -155,6 +155,10 @@ impl<P: Payload> Machine for RpcNode<P> {
     type Entry = Never;
     type Notice = Notice<P>;
 
+    fn seed_config(incarnation: &mut Incarnation, seed: u64) {
+        incarnation.entropy ^= seed;
+    }
+
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         // Persist our `RunId` before anything else. This machine never uses `send_immediate` or
         // `notify_immediate`, so no call or session id of this incarnation leaves before the record is

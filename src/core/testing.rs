@@ -9,8 +9,11 @@ mod node;
 #[cfg(feature = "wire")]
 mod pinned;
 mod random;
+mod store;
 #[cfg(test)]
 mod tests;
+#[cfg(feature = "wire")]
+mod wire_cluster;
 
 pub use cluster::{Application, Cluster};
 pub use network::{Envelope, Network};
@@ -18,3 +21,6 @@ pub use node::{CarriedOut, DiskOf, Node, Testable};
 #[cfg(feature = "wire")]
 pub use pinned::assert_pinned;
 pub use random::Random;
+pub use store::check_blocking_store;
+#[cfg(feature = "wire")]
+pub use wire_cluster::WireCluster;

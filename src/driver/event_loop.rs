@@ -21,7 +21,6 @@ pub(super) mod health;
 pub(super) mod inbox;
 pub(super) mod node;
 pub(super) mod stepper;
-pub(super) mod stored_node;
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -1,5 +1,6 @@
 //! The interface of a durable store (write-ahead log and cells), and its errors.
 
+mod blocking;
 pub(super) mod directory;
 pub(super) mod gauge;
 #[cfg(any(feature = "commit", feature = "crdt", feature = "leaderless", feature = "raft"))]

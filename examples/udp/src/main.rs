@@ -9,7 +9,6 @@ mod lines;
 mod serve;
 
 use std::error::Error;
-use std::hash::{BuildHasher, RandomState};
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 
@@ -48,9 +47,9 @@ fn main() -> Result<(), Box<dyn Error>> {
         .into()),
         "run" => {
             let store = Disk::open(Path::new(directory), identity)?;
-            let options = WireOptions::new(identity, MTU, RandomState::new().hash_one(0));
+            let options = WireOptions::new(identity, MTU).with_addresses((0..).map(NodeId).zip(addresses));
             let node = WireNode::recover(options, Member { me, config: config.into() }, &store, 0)?;
-            serve::serve(node, store, &UdpSocket::bind(own_address)?, &addresses)
+            serve::serve(node, store, &UdpSocket::bind(own_address)?)
         }
         _ => Err(USAGE.into()),
     }

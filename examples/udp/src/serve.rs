@@ -6,13 +6,12 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::{Duration, Instant};
 
-use quorate::driver::{LoopAction, poll_with_store};
 use quorate::id::RequestId;
-use quorate::node::{PacketError, WireNode};
+use quorate::node::{WireAction, WireNode};
 use quorate::replicated::Notice;
 use quorate::replicated::readiness::WatchedReplica;
 use quorate::time::Time;
-use quorate::wire::frame::FrameError;
+use quorate::wire::frame::MAGIC;
 
 use crate::lines::{self, Lines};
 use crate::{Disk, MTU};
@@ -20,12 +19,11 @@ use crate::{Disk, MTU};
 /// The most datagrams that wait for the loop.
 const QUEUE: usize = 256;
 
-/// Runs `node` until its store fails or its replica halts. `peers` has the address of each node, by its id.
+/// Runs `node` until its store fails or its replica halts.
 pub(crate) fn serve(
-    mut node: WireNode<WatchedReplica<Lines>>,
+    mut node: WireNode<WatchedReplica<Lines>, SocketAddr>,
     mut store: Disk,
     socket: &UdpSocket,
-    peers: &[SocketAddr],
 ) -> Result<(), Box<dyn Error>> {
     let inbox = read_in_background(socket.try_clone()?);
     let started = Instant::now();
@@ -34,18 +32,17 @@ pub(crate) fn serve(
     let mut probers = Vec::new();
     let mut ids = (0..).map(RequestId);
     loop {
-        while let Some(action) = poll_with_store(&mut node, &mut store, now)? {
+        while let Some(action) = node.poll(now()) {
             match action {
-                LoopAction::Send { to, packet, .. } => {
-                    // A datagram that cannot be sent counts as lost.
-                    let _ = peers.get(usize::try_from(to.0)?).map(|to| socket.send_to(&packet, to));
-                }
-                LoopAction::Notify(Notice::Halted(reason)) => return Err(reason.into()),
-                LoopAction::Notify(notice) => match notice.request().and_then(|id| clients.remove(&id)) {
+                // A datagram that cannot be sent counts as lost.
+                WireAction::Send { address, packet, .. } => _ = socket.send_to(&packet, address),
+                WireAction::Store(job) => node.done(job.run(&mut store)?, now()),
+                WireAction::Notify(Notice::Halted(reason)) => return Err(reason.into()),
+                WireAction::Notify(notice) => match notice.request().and_then(|id| clients.remove(&id)) {
                     Some(client) => _ = socket.send_to(lines::reply(&notice).as_bytes(), client),
                     None => eprintln!("{notice:?}"),
                 },
-                LoopAction::Warn(warning) => eprintln!("{warning}"),
+                WireAction::Warn(warning) => eprintln!("{warning}"),
             }
         }
         // Only now: the condition is that of the last step, and the timers that were due have just run.
@@ -55,18 +52,14 @@ pub(crate) fn serve(
         // Take all datagrams that have arrived, so that one sync serves them.
         let patience = node.deadline().map_or(Duration::MAX, |deadline| deadline.since(now()));
         for (from, datagram) in inbox.recv_timeout(patience).into_iter().chain(inbox.try_iter().take(QUEUE)) {
-            match node.receive(None, &datagram, now()) {
-                Ok(_) => {}
-                // A datagram without a frame comes from a client.
-                Err(PacketError::Frame(FrameError::Magic)) if lines::is_probe(&datagram) => {
-                    probers.push(from);
-                }
-                Err(PacketError::Frame(FrameError::Magic)) => {
-                    let id = ids.next().ok_or("no id is left")?;
-                    clients.insert(id, from);
-                    node.request(lines::request(id, &datagram), now());
-                }
-                Err(error) => eprintln!("refused a datagram of {from}: {error}"),
+            if datagram.starts_with(&MAGIC) {
+                node.receive(from, &datagram, now());
+            } else if lines::is_probe(&datagram) {
+                probers.push(from);
+            } else {
+                let id = ids.next().ok_or("no id is left")?;
+                clients.insert(id, from);
+                node.request(lines::request(id, &datagram), now());
             }
         }
     }

@@ -10,8 +10,11 @@ use std::time::Duration;
 use arbitrary::{Result as Drawn, Unstructured};
 use quorate::durable::{Identity, Image, Recover};
 use quorate::id::{ClusterId, NodeId};
-use quorate::machine::{Machine, RecordOf};
-use quorate::node::{InboundStream, WireAction, WireNode, WireOptions};
+use quorate::machine::Machine;
+use quorate::node::{
+    BlockingStore, DiskSpace, InboundStream, NodeWarning, StoreJob, WireAction, WireNode, WireOptions,
+    WriteJob,
+};
 use quorate::time::Time;
 use quorate_check::fuzz::Outcome;
 use quorate_check::simulate::to_usize;
@@ -97,7 +100,7 @@ pub(crate) struct Cluster<W: Workload> {
 pub(crate) struct Host<Mc: Machine> {
     pub(crate) node: WireNode<Mc>,
     pub(crate) disk: DiskOf<Mc>,
-    writing: Option<Vec<RecordOf<Mc>>>,
+    writing: Option<WriteJob<Mc::Cell, Mc::Entry>>,
     streams: BTreeMap<NodeId, InboundStream>,
     is_isolated: bool,
     is_disk_stalled: bool,
@@ -188,7 +191,7 @@ impl<W: Workload> Cluster<W> {
         self.starts += 1;
         let identity = Identity { cluster: self.workload.cluster(), node };
         let seed = (self.starts << 8) | u64::from(self.transport.seed);
-        let mut options = WireOptions::new(identity, self.transport.max_packet_bytes, seed);
+        let mut options = WireOptions::with_seed(identity, self.transport.max_packet_bytes, seed);
         options.max_fragmented_bytes = W::MESSAGE_BYTES;
         let config = self.workload.start(node, self.now)?;
         let recovered = WireNode::recover(options, config, &disk, 0);
@@ -206,8 +209,9 @@ impl<W: Workload> Cluster<W> {
     /// Restarts a node. Of the batch that it was writing, at most `durable` records have reached the disk.
     fn crash(&mut self, at: usize, durable: usize) -> Checked {
         let host = &mut self.hosts[at];
-        for record in host.writing.take().into_iter().flatten().take(durable) {
-            host.disk.apply(record).map_err(|error| error.to_string())?;
+        if let Some(job) = host.writing.take() {
+            let kept = &job.records()[..durable.min(job.records().len())];
+            host.disk.persist(kept).map_err(|error| error.to_string())?;
         }
         let disk = take(&mut host.disk);
         self.hosts[at] = self.boot(NodeId(at as u64), disk)?;
@@ -220,7 +224,11 @@ impl<W: Workload> Cluster<W> {
         let at = bit / 8 % bytes.len();
         bytes[at] ^= 1 << (bit % 8);
         let Some(host) = self.hosts.get_mut(to_usize(to.0)) else { return Ok(()) };
-        Ok(ensure(host.node.receive(Some(from), &bytes, self.now).is_err(), DAMAGE)?)
+        host.node.receive_certified(from, from, &bytes, self.now);
+        // A poll returns the warnings first, so this one takes no other action of a correct node.
+        let is_refused =
+            matches!(host.node.poll(self.now), Some(WireAction::Warn(NodeWarning::BadPacket { .. })));
+        Ok(ensure(is_refused, DAMAGE)?)
     }
 
     fn tick(&mut self) -> Checked {
@@ -237,7 +245,7 @@ impl<W: Workload> Cluster<W> {
     /// One network hop, and one write of each disk. Returns whether any node had work.
     fn round(&mut self) -> Result<bool, String> {
         for packet in take(&mut self.in_flight) {
-            self.deliver(&packet)?;
+            self.deliver(&packet);
         }
         for (node, request) in self.workload.take_requests(self.now)? {
             self.hosts[to_usize(node.0)].node.request(request, self.now);
@@ -249,21 +257,19 @@ impl<W: Workload> Cluster<W> {
         Ok(had_work)
     }
 
-    fn deliver(&mut self, Packet { from, to, bytes }: &Packet) -> Checked {
+    /// If the receiver refuses the packet, its next poll returns a warning, which fails the run.
+    fn deliver(&mut self, Packet { from, to, bytes }: &Packet) {
         if self.hosts[to_usize(from.0)].is_isolated {
-            return Ok(());
+            return;
         }
-        let Some(host) = self.hosts.get_mut(to_usize(to.0)).filter(|host| !host.is_isolated) else {
-            return Ok(());
-        };
-        let received = if self.transport.has_streams {
+        let Some(host) = self.hosts.get_mut(to_usize(to.0)).filter(|host| !host.is_isolated) else { return };
+        if self.transport.has_streams {
             let stream = host.streams.entry(*from).or_insert_with(|| host.node.accept(Some(*from)));
             // The pieces of a stream end inside headers and bodies.
-            bytes.chunks(71).try_for_each(|piece| host.node.receive_stream(stream, piece, self.now).map(drop))
+            bytes.chunks(71).for_each(|piece| _ = host.node.receive_stream(stream, piece, self.now));
         } else {
-            host.node.receive(None, bytes, self.now).map(drop)
-        };
-        received.map_err(|error| format!("{to} refuses an intact packet of {from}: {error}"))
+            host.node.receive(*from, bytes, self.now);
+        }
     }
 
     /// The event loop of one node. Returns whether the node had work.
@@ -271,11 +277,10 @@ impl<W: Workload> Cluster<W> {
         let me = NodeId(at as u64);
         let now = self.now;
         let host = &mut self.hosts[at];
-        if let Some(records) = host.writing.take_if(|_| !host.is_disk_stalled) {
-            for record in &records {
-                host.disk.apply(record.clone()).map_err(|error| error.to_string())?;
-            }
-            host.node.written(records);
+        let space = DiskSpace { used_bytes: Some(USED_BYTES), free_bytes: Some(host.free_bytes) };
+        if let Some(job) = host.writing.take_if(|_| !host.is_disk_stalled) {
+            let written = host.disk.persist(job.records()).map(|()| space);
+            host.node.done(job.finish(written).map_err(|error| error.to_string())?, now);
         }
         let is_due = host.node.deadline().is_some_and(|deadline| deadline <= now);
         while let Some(action) = host.node.poll(now) {
@@ -285,20 +290,18 @@ impl<W: Workload> Cluster<W> {
                     ensure(packet.len() <= self.transport.max_packet_bytes, PACKET_SIZE)?;
                     self.in_flight.push(Packet { from: me, to, bytes: packet });
                 }
-                WireAction::Write(records) => host.writing = Some(records),
-                WireAction::Load { log, from, upto } => {
-                    let entries = host.disk.range(log, from..=upto).cloned().collect();
-                    host.node.loaded(log, from, entries, now);
+                WireAction::Store(StoreJob::Write(job)) => host.writing = Some(job),
+                WireAction::Store(StoreJob::Measure(job)) => host.node.done(job.finish(space), now),
+                WireAction::Store(job) => {
+                    host.node.done(job.run(&mut host.disk).map_err(|error| error.to_string())?, now);
                 }
-                WireAction::Measure => host.node.measured(USED_BYTES, host.free_bytes, now),
                 WireAction::Notify(notice) => {
                     self.notices += 1;
                     self.workload.on_notice(me, host.node.machine(), notice, now)?;
                 }
-                WireAction::Unsendable { .. } if W::MAY_EXCEED_MESSAGES => {}
-                WireAction::Unsendable { to, error } => {
-                    return Err(format!("{me} cannot send to {to}: {error}"));
-                }
+                WireAction::Warn(NodeWarning::Unsendable { .. }) if W::MAY_EXCEED_MESSAGES => {}
+                WireAction::Warn(NodeWarning::Store(_)) if host.is_disk_stalled => {}
+                WireAction::Warn(warning) => return Err(format!("{me} warns: {warning}")),
             }
         }
         if is_due {

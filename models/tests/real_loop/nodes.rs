@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate::durable::Image;
-use quorate::node::{TypedAction, TypedNode};
+use quorate::node::{StoreJob, TypedAction, TypedNode, WriteJob};
 use quorate::time::Time;
 use quorate_check::network::Envelope;
 use quorate_check::prelude::*;
@@ -76,7 +76,7 @@ struct Host {
     node: TypedNode<Tabled>,
     now: Time,
     disk: Image<u8, u8>,
-    batch: Option<Vec<Record<u8, u8>>>,
+    batch: Option<WriteJob<u8, u8>>,
     notices: Vec<u8>,
 }
 
@@ -99,9 +99,9 @@ impl Host {
                 network.has_repetition |= !network.sent.insert(envelope.clone());
                 network.in_flight.insert(envelope);
             }
-            Some(TypedAction::Write(records)) => self.batch = Some(records),
+            Some(TypedAction::Store(StoreJob::Write(job))) => self.batch = Some(job),
             Some(TypedAction::Notify(notice)) => self.notices.push(notice),
-            Some(TypedAction::Load { .. } | TypedAction::Measure) => panic!("no table asks for this"),
+            Some(TypedAction::Store(_) | TypedAction::Warn(_)) => panic!("no table asks for this"),
             None => {}
         }
     }
@@ -117,16 +117,15 @@ impl Host {
     }
 
     fn finish_write(&mut self) {
-        let Some(records) = self.batch.take() else { return };
-        self.persist(records.clone());
-        self.node.written(records);
+        let Some(job) = self.batch.take() else { return };
+        self.node.done(StoreJob::Write(job).run(&mut self.disk).unwrap(), self.now);
     }
 
     /// Runs up to a drawn moment of a write. Returns whether the `judge` claims to show a crash there.
     fn prepare_crash(&mut self, judge: Judge, network: &mut Network, rng: &mut Rng) -> bool {
         // No search cuts the outputs that waited for no record.
         self.drain(network);
-        let Some(batch) = self.batch.clone() else { return true };
+        let Some(batch) = self.batch.as_ref().map(|job| job.records().to_vec()) else { return true };
         let kept = to_usize(rng.below(3));
         match judge {
             Judge::Actor => self.persist(batch.into_iter().take(kept)),

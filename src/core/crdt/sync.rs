@@ -430,6 +430,13 @@ where
 
     /// Identifies this process by its epoch instead of a store id. A process that runs on a copy of our
     /// directory would have the same store id, and peers could not distinguish the two (see `copies.rs`).
+    /// `testing::Node` passes a seed of 0 at each restart. So we also take a step of a full-period linear
+    /// congruential generator, which produces every 64-bit value before it repeats one.
+    fn seed_config(incarnation: &mut Incarnation, seed: u64) {
+        let next = incarnation.epoch.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        incarnation.epoch.0 = next ^ seed;
+    }
+
     fn origin(&self) -> Option<Origin> {
         Some(Origin::new(self.actor().epoch.0, None))
     }

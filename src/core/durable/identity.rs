@@ -1,7 +1,9 @@
 //! The identity record says which node of which cluster a disk belongs to. Recovery checks it, because a node
 //! that was started on another node's disk would otherwise take that node's votes and log for its own.
 
-use super::{DurableState, Record, RecoverError};
+use alloc::collections::VecDeque;
+
+use super::{DurableState, Image, ImageLog, Record, RecoverError};
 use crate::id::{CellId, ClusterId, LogId, NodeId};
 use crate::machine::{Context, Machine};
 
@@ -61,5 +63,41 @@ impl Identity {
             false
         })?;
         if orphaned { Err(RecoverError::Missing(IDENTITY)) } else { Ok(false) }
+    }
+}
+
+/// Durable state that records which node owns it, whatever its machine stores. A [node](crate::node) checks the owner before it
+/// recovers, and records itself as the owner before its first write.
+pub trait OwnedState<V, E>: DurableState<V, E> {
+    /// The owner. `None` if none was recorded.
+    ///
+    /// # Errors
+    /// [`RecoverError::Unreadable`], or another error that the store found.
+    fn owner(&self) -> Result<Option<Identity>, RecoverError>;
+}
+
+/// An image keeps the cluster and the id of its owner as the first indices of these two logs, which have no
+/// entries. A cell would need a value of the machine's type. A field of its own would change the image's
+/// serialised form, so that the releases could not read each other's saved images.
+const OWNER_LOGS: [LogId; 2] = [LogId(253), LogId(254)];
+
+impl<V: Clone, E: Clone> OwnedState<V, E> for Image<V, E> {
+    fn owner(&self) -> Result<Option<Identity>, RecoverError> {
+        let first_index = |log| self.logs.get(log).filter(|log| log.entries.is_empty()).map(|log| log.first);
+        let [cluster, node] = OWNER_LOGS.map(first_index);
+        Ok(cluster
+            .zip(node)
+            .map(|(cluster, node)| Identity { cluster: ClusterId(cluster), node: NodeId(node) }))
+    }
+}
+
+impl<V, E> Image<V, E> {
+    /// Records the owner, unless the image has one, or a machine has stored a log under one of the reserved ids.
+    pub(crate) fn record_owner(&mut self, owner: Identity) {
+        if OWNER_LOGS.iter().all(|log| self.logs.get(*log).is_none()) {
+            for (log, first) in OWNER_LOGS.into_iter().zip([owner.cluster.0, owner.node.0]) {
+                self.logs.insert(log, ImageLog { first, entries: VecDeque::new() });
+            }
+        }
     }
 }

@@ -1,13 +1,11 @@
 //! Exposes the individual stages of [`TypedNode::poll`]. The driver's event loop runs many nodes, and calls
 //! the stages itself to divide its time among them.
 
-use alloc::vec::Vec;
-
-use crate::machine::{Machine, RecordOf};
-use crate::node::TypedNode;
+use crate::machine::Machine;
 pub use crate::node::duties::Departure;
 #[cfg(feature = "wire")]
 pub use crate::node::provenance::Provenance;
+use crate::node::{LoadJob, TypedNode, WriteJob};
 use crate::time::Time;
 
 pub fn start<Mc: Machine>(node: &mut TypedNode<Mc>, now: Time) {
@@ -22,10 +20,15 @@ pub fn next_departure<Mc: Machine>(
     node.next_departure(clock)
 }
 
-pub fn next_batch<Mc: Machine<Cell: Clone, Entry: Clone>>(
+#[inline]
+pub fn next_load<Mc: Machine>(node: &mut TypedNode<Mc>) -> Option<LoadJob> {
+    node.next_load()
+}
+
+pub fn next_write<Mc: Machine<Cell: Clone, Entry: Clone>>(
     node: &mut TypedNode<Mc>,
-) -> Option<Vec<RecordOf<Mc>>> {
-    node.next_batch()
+) -> Option<WriteJob<Mc::Cell, Mc::Entry>> {
+    node.next_write()
 }
 
 pub fn next_timer<Mc: Machine>(node: &TypedNode<Mc>, wanted: impl Fn(Mc::Timer) -> bool) -> Option<Time> {

@@ -166,7 +166,8 @@ pub struct Launch {
 }
 
 impl Launch {
-    /// `entropy` must be **a new random number at each start**. It becomes the id of an empty store, and only that id
+    /// A [node](crate::node) mixes its seed into `entropy`, so any value will do there. If you recover the machine yourself,
+    /// it must be a new random number at each start. It becomes the id of an empty store, and only that id
     /// distinguishes an emptied disk from the lost one.
     #[must_use]
     pub fn new(me: NodeId, config: impl Into<Arc<Config>>, entropy: u64) -> Self {

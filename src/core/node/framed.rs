@@ -12,71 +12,60 @@ use core::fmt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::addresses::{Introductions, Listed, Sightings};
 use super::draws::Draws;
 use super::reassembly::Reassembly;
-use super::{TypedAction, TypedNode, WireOptions, WireStartError};
-use crate::durable::{DurableState, Recover, RecoverError};
-use crate::id::{LogId, NodeId};
+use super::{
+    JobDoneOf, NodeWarning, PeerAddress, StoreJobOf, TypedAction, TypedNode, WireOptions, WireStartError,
+};
+use crate::durable::{Identity, OwnedState, Recover, RecoverError};
+use crate::id::NodeId;
 use crate::machine::{Capabilities, Machine, Origin, RecordOf};
 use crate::time::Time;
 use crate::wire::frame::packet::{Fragment, greeting};
 use crate::wire::frame::{self, Address};
 use crate::wire::{EncodeError, decode_in_any_order};
 
+/// The most warnings that wait for `poll`. A flood of bad packets between two polls loses the others.
+const MAX_WARNINGS: usize = 64;
+
 /// What a [`WireNode`] asks its event loop to do.
 #[allow(clippy::exhaustive_enums, reason = "a loop that skipped an action would break the machine")]
 #[allow(missing_debug_implementations, reason = "a machine's component types need not be Debug")]
-pub enum WireAction<Mc: Machine> {
+pub enum WireAction<Mc: Machine, A = NodeId> {
     /// Send a packet: as one datagram, or as the next bytes of a stream. It may be lost, but only as a whole.
     Send {
         /// The receiver.
         to: NodeId,
+        /// Where to send the packet.
+        address: A,
         /// At most [`WireOptions::max_packet_bytes`].
         packet: Vec<u8>,
         /// Whether the packet should overtake others in a queue: see [`Machine::is_urgent`].
         is_urgent: bool,
     },
-    /// Make these records durable, in order, and then call [`WireNode::written`].
-    Write(Vec<RecordOf<Mc>>),
-    /// Read a range of a log, and pass the entries to [`WireNode::loaded`].
-    Load {
-        /// The log to read.
-        log: LogId,
-        /// The first index wanted.
-        from: u64,
-        /// The last index wanted.
-        upto: u64,
-    },
-    /// Call [`WireNode::measured`], if the store knows its size. Only a machine with a [quota](Machine::space_request) asks.
-    Measure,
+    /// Carry out this job on the store, and pass its result to [`WireNode::done`].
+    Store(StoreJobOf<Mc>),
     /// Notify the application.
     Notify(Mc::Notice),
-    /// Report this to an operator: a message was dropped, and so will be its repetitions. Usually it is too long, because it was
-    /// stored under higher limits, or your own machine ignores [the limit](crate::machine::Context::max_message_bytes).
-    ///
-    /// With [`EncodeError::Unreadable`], this node cannot decode its own message, so a peer with the same types drops it.
-    /// Postcard has no names or types: it cannot read `serde_json::Value`, serde's `tag` or `untagged`, or a field that
-    /// `skip_serializing_if` omits. The packets are still sent, because a peer with other types may read them. Without such a field,
-    /// a few values read back as other values instead. Only [`wire::check`](crate::wire::check) finds those.
-    Unsendable {
-        /// The receiver.
-        to: NodeId,
-        /// The reason.
-        error: EncodeError,
-    },
+    /// Show this to an operator. Each bad packet causes a warning, so limit their rate in a log.
+    Warn(NodeWarning<A>),
 }
 
 /// A [`TypedNode`] that sends and receives [frames](crate::wire::frame), over datagrams or streams. See the [module](super).
 ///
-/// It verifies the cluster, sender and receiver of each frame, and exchanges origins and capabilities with its peers. **It
-/// authenticates nobody**: that is the task of the transport.
-pub struct WireNode<Mc: Machine> {
+/// It verifies the cluster, sender and receiver of each frame, and exchanges origins, capabilities and [addresses](PeerAddress)
+/// with its peers. **It authenticates nobody**: that is the task of the transport.
+pub struct WireNode<Mc: Machine, A = NodeId> {
     pub(super) typed: TypedNode<Mc>,
-    pub(super) options: WireOptions,
+    pub(super) options: WireOptions<A>,
     /// The peers from which we have received a valid frame. Invariant: at most `options.max_peers`.
-    pub(super) peers: BTreeMap<NodeId, Peer>,
-    /// Packets for `poll` to return, each with its receiver and whether it is urgent.
-    outgoing: VecDeque<(NodeId, Vec<u8>, bool)>,
+    pub(super) peers: BTreeMap<NodeId, Peer<A>>,
+    /// Packets for `poll` to return, each with its receiver, its destination and whether it is urgent.
+    outgoing: VecDeque<(NodeId, A, Vec<u8>, bool)>,
+    /// Invariant: at most `MAX_WARNINGS`.
+    warnings: VecDeque<NodeWarning<A>>,
+    introductions: Introductions,
     /// Generates the number that identifies the fragments of one packet. It is random and not a counter,
     /// because a peer may still hold fragments that we sent before a restart, and must not combine them with
     /// new ones.
@@ -87,8 +76,7 @@ pub struct WireNode<Mc: Machine> {
 }
 
 /// What a node knows about a peer.
-#[derive(Default)]
-pub(super) struct Peer {
+pub(super) struct Peer<A> {
     /// The optional messages that the peer can decode. `None` until the peer has sent a greeting or a
     /// message.
     pub(super) capabilities: Option<Capabilities>,
@@ -96,24 +84,38 @@ pub(super) struct Peer {
     /// When we last sent the peer a greeting, which announces our capabilities.
     pub(super) greeted_at: Option<Time>,
     pub(super) reassembly: Reassembly,
+    pub(super) sightings: Sightings<A>,
 }
 
-impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
-    /// [Fits](Machine::fit_to_messages) `config` to the transport, and recovers the machine from `stored`. For `applied`, see
-    /// [`Recover::recover`]: it is 0 for a state in memory.
+impl<A> Default for Peer<A> {
+    fn default() -> Self {
+        Self {
+            capabilities: None,
+            heard_at: Time::ZERO,
+            greeted_at: None,
+            reassembly: Reassembly::default(),
+            sightings: Sightings::default(),
+        }
+    }
+}
+
+impl<Mc: Machine<Message: Serialize + DeserializeOwned>, A: PeerAddress> WireNode<Mc, A> {
+    /// Recovers the machine from `stored`, unless another node owns that. For `applied`, see [`Recover::recover`].
+    ///
+    /// The node first [fits](Machine::fit_to_messages) `config` to the transport, and [mixes](Machine::seed_config) its seed into it.
     ///
     /// # Errors
     /// [`WireStartError`].
     pub fn recover(
-        options: WireOptions,
+        options: WireOptions<A>,
         config: Mc::Config,
-        stored: &(impl DurableState<Mc::Cell, Mc::Entry> + ?Sized),
+        stored: &(impl OwnedState<Mc::Cell, Mc::Entry> + ?Sized),
         applied: u64,
     ) -> Result<Self, WireStartError>
     where
         Mc: Recover,
     {
-        Self::recover_with(options, config, |config| Mc::recover(config, stored, applied))
+        Self::recover_with(options, config, stored, |config| Mc::recover(config, stored, applied))
     }
 
     /// As [`recover`](Self::recover), for a machine that has another constructor. `recover` receives the fitted configuration.
@@ -121,31 +123,30 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
     /// # Errors
     /// [`WireStartError`].
     pub fn recover_with(
-        options: WireOptions,
+        options: WireOptions<A>,
         mut config: Mc::Config,
+        stored: &(impl OwnedState<Mc::Cell, Mc::Entry> + ?Sized),
         recover: impl FnOnce(Mc::Config) -> Result<Mc, RecoverError>,
     ) -> Result<Self, WireStartError> {
         options.validate().map_err(WireStartError::Limits)?;
         options.check_node(Mc::configured_node(&config)).map_err(WireStartError::Limits)?;
         let max_bytes = options.max_message_bytes();
         Mc::fit_to_messages(&mut config, max_bytes).map_err(WireStartError::Limits)?;
-        let machine = recover(config).map_err(WireStartError::Recover)?;
-        let mut draws = Draws::new(options.seed);
-        draws.mix(options.identity.cluster.0);
-        let typed =
-            TypedNode::new(options.identity.node, machine, draws.next_u64()).with_wire_encoding(max_bytes);
+        let typed = TypedNode::recover_with(options.identity, options.seed, config, stored, recover);
         Ok(Self {
-            typed,
-            options,
+            typed: typed.map_err(WireStartError::Recover)?.with_wire_encoding(max_bytes),
             peers: BTreeMap::new(),
             outgoing: VecDeque::new(),
-            packet_numbers: draws,
+            warnings: VecDeque::new(),
+            introductions: Introductions::default(),
+            packet_numbers: Draws::new(options.seed),
             next_expiry: None,
+            options,
         })
     }
 
     /// As [`TypedNode::poll`].
-    pub fn poll(&mut self, now: Time) -> Option<WireAction<Mc>>
+    pub fn poll(&mut self, now: Time) -> Option<WireAction<Mc, A>>
     where
         RecordOf<Mc>: Clone,
     {
@@ -153,18 +154,20 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
             self.next_expiry = self.peers.values_mut().filter_map(|peer| peer.reassembly.expire(now)).min();
         }
         loop {
-            if let Some((to, packet, is_urgent)) = self.outgoing.pop_front() {
-                return Some(WireAction::Send { to, packet, is_urgent });
+            if let Some(warning) = self.warnings.pop_front() {
+                return Some(WireAction::Warn(warning));
+            }
+            if let Some((to, address, packet, is_urgent)) = self.outgoing.pop_front() {
+                return Some(WireAction::Send { to, address, packet, is_urgent });
             }
             return Some(match self.typed.poll(now)? {
                 TypedAction::Send { to, origin, message } => match self.send(to, origin, message, now) {
                     Ok(()) => continue,
-                    Err(error) => WireAction::Unsendable { to, error },
+                    Err(error) => WireAction::Warn(NodeWarning::Unsendable { to, error }),
                 },
-                TypedAction::Write(records) => WireAction::Write(records),
-                TypedAction::Load { log, from, upto } => WireAction::Load { log, from, upto },
-                TypedAction::Measure => WireAction::Measure,
+                TypedAction::Store(job) => WireAction::Store(job),
                 TypedAction::Notify(notice) => WireAction::Notify(notice),
+                TypedAction::Warn(warning) => WireAction::Warn(NodeWarning::Store(warning)),
             });
         }
     }
@@ -178,7 +181,7 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
         message: Mc::Message,
         now: Time,
     ) -> Result<(), EncodeError> {
-        let address = self.address_of(to);
+        let address = self.envelope(to);
         let mut packet = greeting(address, Mc::CAPABILITIES, origin);
         let is_urgent = Mc::is_urgent(&message);
         let capabilities = self.peers.get(&to).and_then(|peer| peer.capabilities);
@@ -206,17 +209,42 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
             None | Some(Err(_)) => packet.extend(frame::keep_alive(address)),
         }
         self.peers.entry(to).and_modify(|peer| peer.greeted_at = Some(now));
+        self.introduce(to, now);
         self.queue(to, packet, is_urgent, now);
         if is_readable { Ok(()) } else { Err(EncodeError::Unreadable) }
     }
 
-    /// Queues a packet, in fragments if it is too long.
-    fn queue(&mut self, to: NodeId, packet: Vec<u8>, is_urgent: bool, now: Time) {
-        if packet.len() <= self.options.max_packet_bytes {
-            self.outgoing.push_back((to, packet, is_urgent));
+    /// Queues a packet with our own address, if we know it and an introduction is due.
+    ///
+    /// The address cannot travel in the greeting. An older peer would read it as an origin, and would reject
+    /// the longest packets if they grew.
+    fn introduce(&mut self, to: NodeId, now: Time) {
+        let me = self.options.identity.node;
+        if A::of_node(me).is_some() || !self.introductions.is_due(to, now) {
             return;
         }
-        let address = self.address_of(to);
+        // Prefer our options, because our copy of the log may predate our move.
+        let [logged, configured] = self.listed(me);
+        if let Some(own) = configured.or(logged) {
+            let is_urgent = true;
+            self.queue(to, frame::name_announcement(self.envelope(to), &own.to_bytes()), is_urgent, now);
+        }
+    }
+
+    /// Queues a packet, in fragments if it is too long.
+    fn queue(&mut self, to: NodeId, packet: Vec<u8>, is_urgent: bool, now: Time) {
+        let destinations = self.destinations(to, now);
+        if destinations.is_empty() {
+            return self.warn(NodeWarning::NoAddress { to });
+        }
+        if packet.len() <= self.options.max_packet_bytes {
+            let copies = core::iter::repeat_n(packet, destinations.len());
+            let sends = destinations.into_iter().zip(copies);
+            return self
+                .outgoing
+                .extend(sends.map(|(destination, packet)| (to, destination, packet, is_urgent)));
+        }
+        let address = self.envelope(to);
         // `WireOptions::validate` ensures that no packet needs more than 255 fragments, so `count` fits into
         // a `u8`.
         let pieces = packet.chunks(self.options.piece_bytes());
@@ -225,12 +253,55 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
         let number = self.packet_numbers.next_u64();
         for (index, piece) in (0..count).zip(pieces) {
             let fragment = Fragment { packet: number, index, count, piece };
-            self.outgoing.push_back((to, fragment.encode(address), is_urgent));
+            for destination in &destinations {
+                self.outgoing.push_back((to, destination.clone(), fragment.encode(address), is_urgent));
+            }
         }
+    }
+
+    /// Queues a packet that only announces this node's capabilities.
+    pub(super) fn greet(&mut self, to: NodeId, now: Time) {
+        let is_urgent = true;
+        self.queue(to, self.bare_greeting(to), is_urgent, now);
+        self.peers.entry(to).and_modify(|peer| peer.greeted_at = Some(now));
+    }
+
+    pub(super) fn bare_greeting(&self, to: NodeId) -> Vec<u8> {
+        greeting(self.envelope(to), Mc::CAPABILITIES, None)
+    }
+
+    /// Where to send a packet for `to`. See `addresses.rs`.
+    fn destinations(&self, to: NodeId, now: Time) -> Vec<A> {
+        if let Some(address) = A::of_node(to) {
+            return Vec::from([address]);
+        }
+        let unseen = Sightings::default();
+        self.peers.get(&to).map_or(&unseen, |peer| &peer.sightings).destinations(self.listed(to), now)
+    }
+
+    pub(super) fn listed(&self, node: NodeId) -> Listed<A> {
+        let logged = self.machine().member_address(node).filter(|bytes| !bytes.is_empty());
+        [logged.and_then(A::from_bytes), self.options.addresses.get(&node).cloned()]
+    }
+
+    pub(super) fn warn(&mut self, warning: NodeWarning<A>) {
+        if self.warnings.len() < MAX_WARNINGS {
+            self.warnings.push_back(warning);
+        }
+    }
+
+    const fn envelope(&self, receiver: NodeId) -> Address {
+        Address { cluster: self.options.identity.cluster, sender: self.options.identity.node, receiver }
     }
 }
 
-impl<Mc: Machine> WireNode<Mc> {
+impl<Mc: Machine, A> WireNode<Mc, A> {
+    /// This node and its cluster.
+    #[must_use]
+    pub const fn identity(&self) -> Identity {
+        self.options.identity
+    }
+
     /// The machine. Its state may be ahead of the disk: reply to clients from notices.
     #[must_use]
     pub const fn machine(&self) -> &Mc {
@@ -242,47 +313,28 @@ impl<Mc: Machine> WireNode<Mc> {
         self.typed.request(request, now);
     }
 
-    /// Answers [`WireAction::Write`], as [`TypedNode::written`]. After a failed write or sync, drop the node instead.
-    pub fn written(&mut self, records: Vec<RecordOf<Mc>>) {
-        self.typed.written(records);
+    /// Takes the result of the job of [`WireAction::Store`]. The node issues its next job only after this.
+    pub fn done(&mut self, done: JobDoneOf<Mc>, now: Time) {
+        self.typed.done(done, now);
     }
 
-    /// Answers [`WireAction::Load`], as [`TypedNode::loaded`].
-    pub fn loaded(&mut self, log: LogId, from: u64, entries: Vec<Mc::Entry>, now: Time) {
-        self.typed.loaded(log, from, entries, now);
-    }
-
-    /// Answers [`WireAction::Measure`], as [`TypedNode::measured`].
-    pub fn measured(&mut self, used_bytes: u64, free_bytes: u64, now: Time) {
-        self.typed.measured(used_bytes, free_bytes, now);
+    /// Adds or replaces an address of [`WireOptions::with_addresses`], until the node stops. Use it for a new peer of a machine
+    /// that has no list of addresses, such as a coordinator or a CRDT replica.
+    pub fn set_address(&mut self, node: NodeId, address: A) {
+        self.options.addresses.insert(node, address);
     }
 
     /// When to [`poll`](Self::poll) again, unless an input arrives first. It is [`Time::ZERO`] while an action is ready.
     #[must_use]
     pub fn deadline(&self) -> Option<Time> {
-        if !self.outgoing.is_empty() {
+        if !self.outgoing.is_empty() || !self.warnings.is_empty() {
             return Some(Time::ZERO);
         }
         self.typed.deadline().into_iter().chain(self.next_expiry).min()
     }
-
-    /// Queues a packet that only announces this node's capabilities.
-    pub(super) fn greet(&mut self, to: NodeId, now: Time) {
-        let is_urgent = true;
-        self.outgoing.push_back((to, self.bare_greeting(to), is_urgent));
-        self.peers.entry(to).and_modify(|peer| peer.greeted_at = Some(now));
-    }
-
-    pub(super) fn bare_greeting(&self, to: NodeId) -> Vec<u8> {
-        greeting(self.address_of(to), Mc::CAPABILITIES, None)
-    }
-
-    const fn address_of(&self, receiver: NodeId) -> Address {
-        Address { cluster: self.options.identity.cluster, sender: self.options.identity.node, receiver }
-    }
 }
 
-impl<Mc: Machine> fmt::Debug for WireNode<Mc> {
+impl<Mc: Machine, A: fmt::Debug> fmt::Debug for WireNode<Mc, A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("WireNode")
             .field("options", &self.options)

@@ -1,7 +1,9 @@
 //! The options of a [`WireNode`](super::WireNode), and the sizes that follow from them.
 
+use alloc::collections::BTreeMap;
 use core::fmt;
 
+use super::PeerAddress;
 use crate::config::{ConfigError, require};
 use crate::durable::{Identity, RecoverError};
 use crate::id::NodeId;
@@ -31,20 +33,21 @@ use crate::wire::frame::packet::{FRAGMENT_OVERHEAD, PACKET_OVERHEAD};
 /// heap at 16 kB: `compact_after_bytes` and Raft's `max_cached_bytes` of 8 KiB, and Raft's `max_cached_entries` and `trailing_entries` of 32.
 /// The price is frequent snapshots, which a follower needs after a short absence. On a lossy link, add the fragments of the messages that
 /// were lost in the last 20 s, or lower `max_incomplete`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+// Not `Clone`, because a restart with a copy would repeat the seed.
+#[derive(Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct WireOptions {
+pub struct WireOptions<A = NodeId> {
     /// This node and its cluster.
     pub identity: Identity,
     /// The most bytes that the transport carries in one piece: for example 1,200 for UDP, or 8 MiB for a stream. The limits of the
     /// machine [follow from it](crate::machine::Machine::fit_to_messages). It must exceed 109, which the headers take.
     pub max_packet_bytes: usize,
-    /// Draw it from the operating system at each start. See [`TypedNode::new`](super::TypedNode::new).
-    pub seed: u64,
+    pub(super) seed: u64,
+    pub(super) addresses: BTreeMap<NodeId, A>,
     /// A message of up to this length travels in fragments if it exceeds a packet. The loss of one fragment loses the message, so
     /// raise this only for larger commands. The default is 8 KiB. A message has at most 255 fragments.
     pub max_fragmented_bytes: usize,
-    /// The most peers whose capabilities and fragments are retained. A further one replaces the peer that has been silent longest.
+    /// The most peers whose capabilities, fragments and learned addresses are retained. A further one replaces the peer that has been silent longest.
     /// The default is 256.
     pub max_peers: usize,
     /// The most messages of one peer that wait for fragments. A further one replaces the oldest, so this must cover a burst whose
@@ -54,19 +57,51 @@ pub struct WireOptions {
 }
 
 impl WireOptions {
-    /// The options with their defaults.
+    /// The default options, for a program that supplies the random numbers itself. With the feature `std`, use `new`.
+    ///
+    /// In production, `seed` must be a new random number at each start. The ids of stores and clusters come from it, and so does
+    /// every other number that must not repeat. In a test, a seed reproduces a run.
     #[must_use]
-    pub const fn new(identity: Identity, max_packet_bytes: usize, seed: u64) -> Self {
+    pub const fn with_seed(identity: Identity, max_packet_bytes: usize, seed: u64) -> Self {
         Self {
             identity,
             max_packet_bytes,
             seed,
+            addresses: BTreeMap::new(),
             max_fragmented_bytes: 8 << 10,
             max_peers: 256,
             max_incomplete: 256,
         }
     }
 
+    /// Lets the node keep the addresses of its peers. Pass this node's own address, and those of the nodes that the cluster was
+    /// founded with.
+    ///
+    /// The node tells its peers its own address. It learns further ones from its peers and from Raft's list of members, so it can
+    /// reply to a leader that has joined or moved while this node was down. While it cannot tell which of several addresses of a
+    /// peer is the right one, it sends each packet to all of them.
+    #[must_use]
+    pub fn with_addresses<A: PeerAddress>(
+        self,
+        addresses: impl IntoIterator<Item = (NodeId, A)>,
+    ) -> WireOptions<A> {
+        let Self {
+            identity, max_packet_bytes, seed, max_fragmented_bytes, max_peers, max_incomplete, ..
+        } = self;
+        let addresses = addresses.into_iter().collect();
+        WireOptions {
+            identity,
+            max_packet_bytes,
+            seed,
+            addresses,
+            max_fragmented_bytes,
+            max_peers,
+            max_incomplete,
+        }
+    }
+}
+
+impl<A> WireOptions<A> {
     /// The longest encoded message.
     #[must_use]
     pub fn max_message_bytes(&self) -> usize {

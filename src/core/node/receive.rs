@@ -1,22 +1,20 @@
 //! How a [`WireNode`] receives datagrams and streams.
 
 use alloc::vec::Vec;
-use core::fmt;
 use core::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::WireNode;
 use super::framed::Peer;
 use super::provenance::Provenance;
 use super::reassembly::EXPIRY;
+use super::{NodeWarning, PacketError, PeerAddress, WireNode};
 use crate::id::NodeId;
 use crate::machine::Machine;
 use crate::time::Time;
-use crate::wire::DecodeError;
 use crate::wire::frame::packet::{PACKET_OVERHEAD, take_frame};
-use crate::wire::frame::{Decoder, Expected, Frame, FrameError};
+use crate::wire::frame::{Decoder, Expected, Frame};
 
 /// While we receive messages from a peer, we announce our capabilities to it again at this interval. That is
 /// how the peer finds out if we have been upgraded or downgraded.
@@ -32,79 +30,41 @@ pub struct InboundStream {
     replied_at: Option<Time>,
 }
 
-impl InboundStream {
-    /// The peer, from its first frame on.
-    #[must_use]
-    pub const fn sender(&self) -> Option<NodeId> {
-        self.provenance.sender()
+/// What to do with a connection after [`WireNode::receive_stream`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use = "a connection with bad bytes must be closed"]
+#[allow(clippy::exhaustive_enums, reason = "a loop must handle each of them")]
+pub enum StreamStep {
+    /// Continue to read.
+    Continue,
+    /// Continue to read, and write this keep-alive to the other direction of the same connection. A node of `quorate::driver`
+    /// waits for it. Another `WireNode` does not need it.
+    Reply(Vec<u8>),
+    /// Close the connection. The next poll returns a warning with the reason.
+    Close,
+}
+
+impl<Mc: Machine<Message: Serialize + DeserializeOwned>, A: PeerAddress> WireNode<Mc, A> {
+    /// Receives one datagram from `source`. If it is bad, the next poll returns a warning.
+    pub fn receive(&mut self, source: A, datagram: &[u8], now: Time) {
+        self.receive_datagram(None, source, datagram, now);
     }
-}
 
-/// Why bytes were refused. The node continues, and the frames before the refused one have had their effect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum PacketError {
-    /// A frame is damaged, too long, or not from a peer to this node.
-    Frame(FrameError),
-    /// The packet is empty, or ends inside a frame.
-    Truncated,
-    /// A fragment is invalid.
-    Fragment,
-    /// The fragments of a packet exceed the limit.
-    TooLong {
-        /// The limit, in bytes.
-        limit: usize,
-    },
-    /// A valid frame does not contain a message of this machine.
-    Unreadable {
-        /// The sender.
-        from: NodeId,
-        /// The reason.
-        error: DecodeError,
-    },
-}
+    /// As [`receive`](Self::receive), if the transport has authenticated the `sender`. Refuses frames that name another one.
+    pub fn receive_certified(&mut self, sender: NodeId, source: A, datagram: &[u8], now: Time) {
+        self.receive_datagram(Some(sender), source, datagram, now);
+    }
 
-impl fmt::Display for PacketError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Frame(error) => error.fmt(f),
-            Self::Truncated => {
-                f.write_str("the packet is incomplete: receive into a buffer of max_packet_bytes")
-            }
-            Self::Fragment => f.write_str("the fragment is invalid"),
-            Self::TooLong { limit } => {
-                write!(f, "a packet exceeds {limit} bytes: use the same max_fragmented_bytes on all nodes")
-            }
-            Self::Unreadable { from, error } => {
-                write!(
-                    f,
-                    "a message of {from} cannot be decoded: {error}; check that it runs the same machine, \
-                     and that its messages pass `wire::check`"
-                )
-            }
+    fn receive_datagram(&mut self, certified: Option<NodeId>, source: A, datagram: &[u8], now: Time) {
+        let is_reassembled = false;
+        let provenance = Provenance::new(certified);
+        if let Err(error) = self.receive_packet(provenance, Some(&source), datagram, is_reassembled, now) {
+            self.warn(NodeWarning::BadPacket { source: Some(source), error });
         }
     }
-}
 
-impl core::error::Error for PacketError {}
-
-impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
-    /// Receives one datagram, and returns its sender. If the transport has authenticated a peer, pass it as `certified`: frames
-    /// that name another sender are then refused.
-    ///
-    /// # Errors
-    /// [`PacketError`].
-    pub fn receive(
-        &mut self,
-        certified: Option<NodeId>,
-        datagram: &[u8],
-        now: Time,
-    ) -> Result<NodeId, PacketError> {
-        let is_reassembled = false;
-        self.receive_packet(Provenance::new(certified), datagram, is_reassembled, now)
-    }
-
-    /// Begins to receive from a new connection. `certified` is as for [`receive`](Self::receive).
+    /// Begins to receive from a new connection. If the transport has authenticated the peer, pass it as `certified`: frames that
+    /// name another sender are then refused.
     #[must_use]
     pub fn accept(&self, certified: Option<NodeId>) -> InboundStream {
         InboundStream {
@@ -116,16 +76,21 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
 
     /// Receives the next bytes of a connection. They may end anywhere.
     ///
-    /// Returns a keep-alive for the other direction of the same connection, if one is due. A node of `quorate::driver` waits for it.
-    /// Another `WireNode` does not need it.
-    ///
     /// With a node of the driver as the peer, also pass in the bytes of the connections that you have opened, because the driver
     /// announces its capabilities there. Give such a node packets of 8 MiB, since the driver accepts no fragments. It closes a
     /// connection that is idle for 1.5 s: connect again.
-    ///
-    /// # Errors
-    /// [`PacketError`]. Close the connection then.
-    pub fn receive_stream(
+    pub fn receive_stream(&mut self, stream: &mut InboundStream, bytes: &[u8], now: Time) -> StreamStep {
+        match self.read_stream(stream, bytes, now) {
+            Ok(reply) => reply.map_or(StreamStep::Continue, StreamStep::Reply),
+            Err(error) => {
+                self.warn(NodeWarning::BadPacket { source: None, error });
+                StreamStep::Close
+            }
+        }
+    }
+
+    /// Returns a keep-alive for the other direction of the connection, if one is due.
+    fn read_stream(
         &mut self,
         stream: &mut InboundStream,
         bytes: &[u8],
@@ -154,10 +119,11 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
     fn receive_packet(
         &mut self,
         mut provenance: Provenance,
+        mut source: Option<&A>,
         mut packet: &[u8],
         is_reassembled: bool,
         now: Time,
-    ) -> Result<NodeId, PacketError> {
+    ) -> Result<(), PacketError> {
         loop {
             let frame = take_frame(&mut packet, &self.expected(), |from| self.accepts(&provenance, from));
             let frame = frame.map_err(PacketError::Frame)?.ok_or(PacketError::Truncated)?;
@@ -166,9 +132,15 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
             if is_reassembled && frame.is_fragment() {
                 return Err(PacketError::Fragment);
             }
+            // Note the source first, because the frame may ask for a greeting.
+            if let Some(source) = source.take() {
+                let from = frame.address().sender;
+                let listed = self.listed(from);
+                self.hear(from, now).sightings.on_datagram(source.clone(), &listed, now);
+            }
             self.receive_frame(&mut provenance, &frame, now)?;
             if packet.is_empty() {
-                return Ok(frame.address().sender);
+                return Ok(());
             }
         }
     }
@@ -190,7 +162,7 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
             self.next_expiry.get_or_insert(now.after(EXPIRY));
             if let Some(packet) = complete {
                 let is_reassembled = true;
-                self.receive_packet(Provenance::new(Some(from)), &packet, is_reassembled, now)?;
+                self.receive_packet(Provenance::new(Some(from)), None, &packet, is_reassembled, now)?;
             }
         } else if frame.is_message() {
             peer.capabilities.get_or_insert_default();
@@ -207,6 +179,9 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
             self.greet(from, now);
         } else if let Some(capabilities) = frame.capabilities() {
             peer.capabilities = Some(capabilities);
+        } else if let Some(bytes) = frame.introduced_address() {
+            let listed = self.listed(from);
+            self.hear(from, now).sightings.on_introduction(bytes, &listed, now);
         }
         Ok(())
     }
@@ -217,7 +192,7 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
 
     /// Records that `from` has sent a frame, and returns its state. If the table of peers is full, a new peer
     /// evicts the one that has been silent longest.
-    fn hear(&mut self, from: NodeId, now: Time) -> &mut Peer {
+    fn hear(&mut self, from: NodeId, now: Time) -> &mut Peer<A> {
         if self.peers.len() >= self.options.max_peers && !self.peers.contains_key(&from) {
             let most_silent = self.peers.iter().min_by_key(|(_, peer)| peer.heard_at).map(|(id, _)| *id);
             self.peers.retain(|id, _| Some(*id) != most_silent);

@@ -1,24 +1,22 @@
 //! `TypedNode`, which runs a machine behind its ledger and leaves the encoding of messages to its caller.
 
 use alloc::vec::Vec;
-use core::time::Duration;
 use core::{fmt, mem};
 
 use super::draws::Draws;
 use super::duties::{Departure, Duties, Format};
-use crate::id::{LogId, NodeId};
+use super::job::JobOutcome;
+use super::schedule::Jobs;
+use super::{DiskSpace, JobDoneOf, LoadJob, StoreJob, StoreJobOf, StoreWarning, WriteJob};
+use crate::durable::{Identity, OwnedState, RecoverError};
+use crate::id::NodeId;
 use crate::ledger::{Ledger, LedgerOf, Output, OutputOf};
 use crate::machine::{Codec, Input, InputOf, Machine, Origin, RecordOf};
 use crate::time::Time;
 
-/// The default limit for the number of records in one write batch.
-const BATCH_RECORDS: usize = 4096;
 /// The limit for the timers that expire in one [`Round`]. The same limit applies separately to its loopbacks
 /// and loads together.
 const ROUND_WORK: usize = 16;
-/// The longest time between two measurements of free disk space. We also measure after each write, but other
-/// programs can fill and free the disk while we are idle.
-const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a [`TypedNode`] asks its event loop to do.
 #[allow(clippy::exhaustive_enums, reason = "a loop that skipped an action would break the machine")]
@@ -33,21 +31,12 @@ pub enum TypedAction<Mc: Machine> {
         /// The message.
         message: Mc::Message,
     },
-    /// Make these records durable, in order, and then call [`TypedNode::written`].
-    Write(Vec<RecordOf<Mc>>),
-    /// Read a range of a log, and pass the entries to [`TypedNode::loaded`].
-    Load {
-        /// The log to read.
-        log: LogId,
-        /// The first index wanted.
-        from: u64,
-        /// The last index wanted.
-        upto: u64,
-    },
-    /// Call [`TypedNode::measured`], if the store knows its size. Only a machine with a [quota](Machine::space_request) asks.
-    Measure,
+    /// Carry out this job on the store, and pass its result to [`TypedNode::done`].
+    Store(StoreJobOf<Mc>),
     /// Notify the application.
     Notify(Mc::Notice),
+    /// Show this to an operator.
+    Warn(StoreWarning),
 }
 
 /// A machine with its ledger, timers and random numbers. See the [module](super).
@@ -69,15 +58,13 @@ pub struct TypedNode<Mc: Machine> {
     ledger: LedgerOf<Mc>,
     draws: Draws,
     format: Option<Format<Mc::Message>>,
-    batch_records: usize,
-    /// The emptied buffer of the last write batch, kept to save an allocation.
-    spare_records: Vec<RecordOf<Mc>>,
+    jobs: Jobs<Mc>,
+    /// The corruption that the last load has found, for `poll` to return.
+    corruption: Option<StoreWarning>,
     is_started: bool,
     round: Round,
     /// The timers that have expired in this round.
     expired: Vec<Mc::Timer>,
-    /// When to next ask for the free disk space. `None` if the machine does not limit its disk usage.
-    measure_at: Option<Time>,
     /// The steps since [`take_steps`](Self::take_steps).
     steps: usize,
 }
@@ -100,10 +87,37 @@ struct Round {
 }
 
 impl<Mc: Machine> TypedNode<Mc> {
-    /// Runs a `machine` that was just [recovered](crate::durable::Recover::recover). The first input or poll starts it.
+    /// Checks that `stored` belongs to no other node than `identity`, [mixes](Machine::seed_config) `seed` into `config`, and runs
+    /// the machine that `recover` builds from it. The first input or poll starts the machine.
     ///
-    /// Draw a new `seed` from the operating system at each start: the ids of stores and clusters come from it. Nodes with different
-    /// ids draw different numbers, even from the same seed.
+    /// Draw a new `seed` from the operating system at each start. The ids of stores and clusters come from it, and so does every
+    /// other random number. Nodes with different ids draw different numbers, even from the same seed.
+    ///
+    /// # Errors
+    /// [`RecoverError::Foreign`], and the errors of `stored` and `recover`.
+    pub fn recover_with(
+        identity: Identity,
+        seed: u64,
+        mut config: Mc::Config,
+        stored: &(impl OwnedState<Mc::Cell, Mc::Entry> + ?Sized),
+        recover: impl FnOnce(Mc::Config) -> Result<Mc, RecoverError>,
+    ) -> Result<Self, RecoverError> {
+        let owner = stored.owner()?;
+        if let Some(found) = owner.filter(|found| *found != identity) {
+            return Err(RecoverError::Foreign { found });
+        }
+        let mut draws = Draws::new(seed);
+        draws.mix(identity.cluster.0);
+        let node_seed = draws.next_u64();
+        draws.mix(identity.node.0);
+        Mc::seed_config(&mut config, draws.next_u64());
+        let mut node = Self::new(identity.node, recover(config)?, node_seed);
+        node.jobs.claim = owner.is_none().then_some(identity);
+        Ok(node)
+    }
+
+    /// Runs a `machine` that you have built yourself, for example one without a disk. Unlike [`recover_with`](Self::recover_with),
+    /// this neither checks the owner of a store nor seeds the machine's configuration.
     #[must_use]
     pub fn new(me: NodeId, machine: Mc, seed: u64) -> Self {
         let mut draws = Draws::new(seed);
@@ -114,12 +128,11 @@ impl<Mc: Machine> TypedNode<Mc> {
             ledger: Ledger::new(me),
             draws,
             format: None,
-            batch_records: BATCH_RECORDS,
-            spare_records: Vec::new(),
+            jobs: Jobs::new(),
+            corruption: None,
             is_started: false,
             round: Round::default(),
             expired: Vec::with_capacity(ROUND_WORK),
-            measure_at: Mc::space_request(0, 0).map(|_| Time::ZERO),
             steps: 0,
         }
     }
@@ -144,7 +157,7 @@ impl<Mc: Machine> TypedNode<Mc> {
     /// Limits a batch to this many records, but at least one. The default is 4,096.
     #[must_use]
     pub fn with_batch_records(mut self, at_most: usize) -> Self {
-        self.batch_records = at_most.max(1);
+        self.jobs.batch_records = at_most.max(1);
         self
     }
 
@@ -169,24 +182,35 @@ impl<Mc: Machine> TypedNode<Mc> {
         is_admitted
     }
 
-    /// Reports that the `records` of [`TypedAction::Write`] are durable. The node reuses their buffer.
-    ///
-    /// After a failed write or sync, drop the node instead, and recover: a second sync can succeed without the data.
-    pub fn written(&mut self, mut records: Vec<RecordOf<Mc>>) {
-        records.clear();
-        self.spare_records = records;
-        self.ledger.complete_writing();
-        self.measure_at = self.measure_at.map(|_| Time::ZERO);
+    /// Takes the result of the job of [`TypedAction::Store`]. The node issues its next job only after this.
+    pub fn done(&mut self, done: JobDoneOf<Mc>, now: Time) {
+        match self.jobs.finish(done, now) {
+            Some(JobOutcome::Written { space, .. }) => {
+                self.ledger.complete_writing();
+                self.report_space(space, now);
+            }
+            Some(JobOutcome::Loaded { log, from, entries, corrupt }) => {
+                // Report the corruption before we deliver the entries, so that the machine knows why some are
+                // missing.
+                if let Some((index, finding)) = corrupt
+                    && let Some(request) = Mc::damage_request(log, index)
+                {
+                    self.request(request, now);
+                    self.corruption = Some(StoreWarning::Corrupt { log, index, finding });
+                }
+                self.step(Input::Loaded { log, from, entries }, now);
+            }
+            Some(JobOutcome::Measured(space)) => self.report_space(space, now),
+            Some(JobOutcome::Claimed) | None => {}
+        }
     }
 
-    /// Answers [`TypedAction::Load`] with consecutive entries: at least one, unless there is none at `from`.
-    pub fn loaded(&mut self, log: LogId, from: u64, entries: Vec<Mc::Entry>, now: Time) {
-        self.step(Input::Loaded { log, from, entries }, now);
-    }
-
-    /// Answers [`TypedAction::Measure`] with the size of the store, and the bytes by which it can still grow.
-    pub fn measured(&mut self, used_bytes: u64, free_bytes: u64, now: Time) {
-        if let Some(request) = Mc::space_request(used_bytes, free_bytes) {
+    fn report_space(&mut self, space: DiskSpace, now: Time) {
+        let used_bytes = space.used_bytes.unwrap_or(0);
+        let free_bytes = space.free_bytes.unwrap_or(u64::MAX);
+        if space != DiskSpace::UNKNOWN
+            && let Some(request) = Mc::space_request(used_bytes, free_bytes)
+        {
             self.request(request, now);
         }
     }
@@ -194,10 +218,10 @@ impl<Mc: Machine> TypedNode<Mc> {
     /// When to [`poll`](Self::poll) again, unless an input arrives first. It is [`Time::ZERO`] while an action is ready.
     #[must_use]
     pub fn deadline(&self) -> Option<Time> {
-        if !self.is_started || self.ledger.has_work() {
+        if !self.is_started || self.ledger.ready_outputs().len() > 0 || self.corruption.is_some() {
             return Some(Time::ZERO);
         }
-        self.ledger.next_due().into_iter().chain(self.measure_at).min()
+        self.ledger.next_due().into_iter().chain(self.jobs.deadline(&self.ledger)).min()
     }
 
     /// The next action. After `None`, receive what has arrived, and wait at most until the [`deadline`](Self::deadline).
@@ -209,6 +233,11 @@ impl<Mc: Machine> TypedNode<Mc> {
         RecordOf<Mc>: Clone,
     {
         self.start(now);
+        let warning = self.corruption.take();
+        let overdue = || self.jobs.overdue(now).map(|waited| StoreWarning::Overdue { waited });
+        if let Some(warning) = warning.or_else(overdue) {
+            return Some(TypedAction::Warn(warning));
+        }
         loop {
             // Timers, outputs and writes each have their own limit per round, so none of them can starve the
             // others.
@@ -223,10 +252,7 @@ impl<Mc: Machine> TypedNode<Mc> {
                         return Some(TypedAction::Send { to, origin, message });
                     }
                     Some(Departure::Notify(notice)) => return Some(TypedAction::Notify(notice)),
-                    Some(Departure::Load(log, from, upto)) => {
-                        self.round.outputs += 1;
-                        return Some(TypedAction::Load { log, from, upto });
-                    }
+                    Some(Departure::Load(log, from, upto)) => self.jobs.queue_load(log, from, upto),
                     None => {
                         self.round.outputs += 1;
                         let mut caused = self.ledger.ready_outputs().skip(earlier_outputs);
@@ -234,26 +260,37 @@ impl<Mc: Machine> TypedNode<Mc> {
                             caused.any(|output| matches!(output, Output::Loopback(_)));
                     }
                 }
-            } else if self.measure_at.is_some_and(|at| at <= now) {
-                // Measure before starting the next batch, so that the machine knows the free space before
-                // more is written.
-                self.measure_at = Some(now.after(MEASURE_INTERVAL));
-                return Some(TypedAction::Measure);
-            } else if !self.round.has_written
-                // If a ready load or notice has been left for the next round, don't start a write before it.
-                // A load must not see records that were emitted after it. An immediate notice must leave
-                // before a later record is durable, because that record may end its repetition.
-                && !self.ledger.has_ready_load_or_notice()
-                && let Some(records) = self.next_batch()
-            {
-                self.round.has_written = true;
-                return Some(TypedAction::Write(records));
+            } else if let Some(job) = self.job_in_round(now) {
+                self.jobs.watch(now);
+                return Some(TypedAction::Store(job));
             } else {
                 self.round = Round::default();
                 self.expired.clear();
                 return None;
             }
         }
+    }
+
+    /// Takes the next job, unless it must wait for the next round.
+    fn job_in_round(&mut self, now: Time) -> Option<StoreJobOf<Mc>>
+    where
+        RecordOf<Mc>: Clone,
+    {
+        if self.round.outputs < ROUND_WORK
+            && let Some(load) = self.jobs.next_load()
+        {
+            self.round.outputs += 1;
+            return Some(StoreJob::Load(load));
+        }
+        // Measure before starting the next batch, so that the machine knows the free space before more is
+        // written.
+        let job = self.jobs.next_measurement(now).or_else(|| self.jobs.next_claim(&self.ledger));
+        if job.is_some() || self.round.has_written {
+            return job;
+        }
+        let write = self.jobs.next_write(&mut self.ledger)?;
+        self.round.has_written = true;
+        Some(StoreJob::Write(write))
     }
 
     /// The earliest due timer that may still fire in this round. A round fires each timer at most once, and
@@ -287,8 +324,8 @@ impl<Mc: Machine> TypedNode<Mc> {
         }
     }
 
-    /// Returns the next send, notice or load. Any loopbacks that are queued before it are fed to the machine
-    /// first.
+    /// Returns the next send or notice. Any loopbacks that are queued before it are fed to the machine first,
+    /// and any loads wait for `next_load`.
     #[inline]
     pub(crate) fn next_departure(
         &mut self,
@@ -297,23 +334,25 @@ impl<Mc: Machine> TypedNode<Mc> {
         loop {
             let output = self.ledger.next_output()?;
             let departure = self.duties().route(output, &clock);
-            if departure.is_some() {
-                return departure;
+            match departure {
+                Some(Departure::Load(log, from, upto)) => self.jobs.queue_load(log, from, upto),
+                Some(departure) => return Some(departure),
+                None => self.steps = self.steps.wrapping_add(1),
             }
-            self.steps = self.steps.wrapping_add(1);
         }
     }
 
-    /// Begins the next write batch (group commit) and returns its records. `None` if no record is pending, or
-    /// if a batch is already being written.
-    pub(crate) fn next_batch(&mut self) -> Option<Vec<RecordOf<Mc>>>
+    /// The next load, unless a job is out.
+    pub(crate) fn next_load(&mut self) -> Option<LoadJob> {
+        self.jobs.next_load()
+    }
+
+    /// The next write batch. `None` if no record is pending, if a job is out, or if a load must go first.
+    pub(crate) fn next_write(&mut self) -> Option<WriteJob<Mc::Cell, Mc::Entry>>
     where
         RecordOf<Mc>: Clone,
     {
-        let _ = self.ledger.begin_batch(self.batch_records)?;
-        let mut records = mem::take(&mut self.spare_records);
-        records.extend(self.ledger.batch().cloned());
-        Some(records)
+        self.jobs.next_write(&mut self.ledger)
     }
 
     /// The earliest of the `wanted` timers.

@@ -71,6 +71,10 @@ impl<M: Machine<Message: Clone>, C: PartialEq> Machine for GroupClient<M, C> {
         M::configured_node(config)
     }
 
+    fn seed_config((config, _): &mut Self::Config, seed: u64) {
+        M::seed_config(config, seed);
+    }
+
     fn fit_to_messages(
         (config, _): &mut Self::Config,
         max_bytes: usize,
@@ -80,6 +84,10 @@ impl<M: Machine<Message: Clone>, C: PartialEq> Machine for GroupClient<M, C> {
 
     fn space_request(used_bytes: u64, free_bytes: u64) -> Option<Self::Request> {
         M::space_request(used_bytes, free_bytes)
+    }
+
+    fn member_address(&self, node: NodeId) -> Option<&[u8]> {
+        self.machine.member_address(node)
     }
 
     fn origin(&self) -> Option<Origin> {

@@ -145,11 +145,19 @@ macro_rules! like {
             <$node>::configured_node(config)
         }
 
+        fn seed_config(config: &mut Self::Config, seed: u64) {
+            <$node>::seed_config(config, seed);
+        }
+
         fn fit_to_messages(
             config: &mut Self::Config,
             max_bytes: usize,
         ) -> Result<(), crate::config::ConfigError> {
             <$node>::fit_to_messages(config, max_bytes)
+        }
+
+        fn member_address(&self, node: NodeId) -> Option<&[u8]> {
+            self.0.member_address(node)
         }
 
         fn origin(&self) -> Option<Origin> {
@@ -225,10 +233,6 @@ where
         applied: u64,
     ) -> Result<Self, RecoverError> {
         N::recover(config, stored, applied).map(Self)
-    }
-
-    fn renew(config: &mut N::Config) {
-        N::renew(config);
     }
 
     fn check_durable_state(&self, image: &Image<N::Cell, N::Entry>) -> Result<(), &'static str> {

@@ -51,9 +51,17 @@ impl<M: Replicated> Machine for OnRaft<M> {
         Some(member.raft.me)
     }
 
+    fn seed_config(member: &mut Self::Config, seed: u64) {
+        M::seed_config(&mut member.machine, seed);
+    }
+
     fn fit_to_messages(member: &mut Self::Config, max_bytes: usize) -> Result<(), ConfigError> {
         Raft::<ChangeOf<M>>::fit_to_messages(&mut member.raft, max_bytes)?;
         M::fit_to_messages(&mut member.machine, max_bytes)
+    }
+
+    fn member_address(&self, node: NodeId) -> Option<&[u8]> {
+        self.raft().member_address(node)
     }
 
     fn origin(&self) -> Option<Origin> {

@@ -138,6 +138,10 @@ impl<S: StateMachine> Machine for WatchedReplica<S> {
         Replica::<S>::is_urgent(message)
     }
 
+    fn member_address(&self, node: NodeId) -> Option<&[u8]> {
+        self.replica.member_address(node)
+    }
+
     fn origin(&self) -> Option<Origin> {
         self.replica.origin()
     }

@@ -93,6 +93,10 @@ impl<S: Application> Machine for Replica<S> {
         Some(Request::Damaged { log, index })
     }
 
+    fn member_address(&self, node: NodeId) -> Option<&[u8]> {
+        self.raft().member_address(node)
+    }
+
     fn origin(&self) -> Option<Origin> {
         self.raft().origin()
     }

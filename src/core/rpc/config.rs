@@ -96,7 +96,8 @@ pub struct Incarnation {
 impl Incarnation {
     /// The [id of the run](super::RunId) derives from the stored one and from `entropy`.
     ///
-    /// **Draw `entropy` at random for each start**, unless the node has a disk that is never lost or restored: then 0 suffices.
+    /// A [node](crate::node) mixes its seed into `entropy`, so any value will do there. If you recover the machine yourself,
+    /// draw it at random for each start, unless the node has a disk that is never lost or restored: then 0 suffices.
     /// If an id repeats, an old answer can reach a new call, and a call can run twice.
     #[must_use]
     pub fn new(config: impl Into<Arc<Config>>, entropy: u64) -> Self {

@@ -374,6 +374,10 @@ impl Machine for Engine {
         Some(member.me)
     }
 
+    fn seed_config(member: &mut Self::Config, seed: u64) {
+        Arc::make_mut(&mut member.config).nonce ^= seed;
+    }
+
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         match input {
             Input::Request(request) => self.on_request(request, cx),

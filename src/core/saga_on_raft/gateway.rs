@@ -345,8 +345,17 @@ impl Machine for Gateway {
         }
     }
 
+    fn seed_config(config: &mut Config, seed: u64) {
+        config.run ^= seed;
+        Replica::seed_config(&mut config.member, seed);
+    }
+
     fn damage_request(log: LogId, index: u64) -> Option<Request> {
         Some(Request::Replica(on_raft::Request::Damaged { log, index }))
+    }
+
+    fn member_address(&self, node: NodeId) -> Option<&[u8]> {
+        self.replica.member_address(node)
     }
 
     fn origin(&self) -> Option<Origin> {

@@ -301,7 +301,7 @@ impl<M: Testable> Node<M> {
         if self.up {
             self.crash(0);
         }
-        M::renew(&mut self.config);
+        M::seed_config(&mut self.config, 0);
         self.machine = recover(self.id, &self.config, &self.disk, self.applied);
         self.check_invariants(&self.machine);
         (self.up, self.disk_works) = (true, true);
@@ -366,7 +366,7 @@ impl<M: Testable> Node<M> {
             }
             if self.recovers_each_prefix {
                 let mut config = self.config.clone();
-                M::renew(&mut config);
+                M::seed_config(&mut config, 0);
                 self.check_invariants(&recover(self.id, &config, &self.disk, 0));
             }
         }

@@ -18,7 +18,8 @@
 //! An introduction contains the address of its sender, as text, so that a receiver which does not know the sender yet can answer.
 //! A keep-alive shows that its sender can still be reached. Its body is empty, or begins with the 64 bits of the sender's
 //! [`Capabilities`]. An [`Origin`] may follow, in postcard's encoding; further bytes are ignored. If ten bytes `0xFF` follow,
-//! which are no origin, the rest is the sender's host name and port, as text. It precedes an introduction, and overrides it.
+//! which are no origin, the rest is the sender's host name and port, as text. It precedes an introduction, and overrides it. A
+//! `WireNode` announces its [address](crate::node::PeerAddress) in this way, whatever the type of that address.
 //!
 //! Only a [`WireNode`](crate::node::WireNode) sends and accepts fragments. Their body has the number of a packet (8 bytes), the index of
 //! the fragment and the count of fragments (1 byte each), and a piece of the packet. A packet is a sequence of other frames.
@@ -183,9 +184,8 @@ pub fn origin_announcement(address: Address, origin: Origin) -> Vec<u8> {
 /// A keep-alive that announces the host name and port of its sender. We don't put the name into an
 /// introduction frame, because an older release expects an IP address there and would close the connection.
 /// It ignores this keep-alive.
-#[cfg(feature = "std")]
-pub(crate) fn name_announcement(address: Address, name: &str) -> Vec<u8> {
-    let mut out = [&[0; HEADER_LEN], NAME_PREFIX, name.as_bytes()].concat();
+pub(crate) fn name_announcement(address: Address, name: &[u8]) -> Vec<u8> {
+    let mut out = [&[0; HEADER_LEN], NAME_PREFIX, name].concat();
     // The body is short, so this cannot fail.
     let _ = write_header(Kind::KeepAlive, address, 0, &mut out);
     out

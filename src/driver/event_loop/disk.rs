@@ -9,16 +9,16 @@ use std::sync::Arc;
 
 use super::drain::Ticket;
 use super::error::NodeError;
-use super::inbox::{Calls, Inbox, Loaded, Stop};
+use super::inbox::{Calls, Inbox, Stop};
 use crate::driver::runtime::limits::Limits;
 use crate::driver::runtime::metrics::Counters;
 use crate::driver::runtime::monitor::{Channel, block_for};
 use crate::driver::runtime::{ClockHold, Stopwatch, catch_unwind};
 use crate::driver::store::gauge::{self, Gauge};
 use crate::driver::store::{ScrubStep, Store, StoreError};
-use crate::durable::Record;
-use crate::id::{GroupId, LogId};
+use crate::id::GroupId;
 use crate::machine::Machine;
+use crate::node::{DiskSpace, LoadJob, WriteJob};
 
 pub(in crate::driver) use scrubber::{Scrubbed, Scrubber};
 pub use state::StoreDamage;
@@ -27,9 +27,9 @@ pub(in crate::driver) use state::{DiskState, EntryName};
 /// A job for the disk thread. Jobs run in order.
 pub(in crate::driver) enum Job<V, E> {
     /// Make these records durable.
-    Write(Vec<Record<V, E>>),
+    Write(WriteJob<V, E>),
     /// Read a range of a log.
-    Load { log: LogId, from: u64, upto: u64 },
+    Load(LoadJob),
     /// A clean stop has begun. Hold this ticket, which delays the stop, until the machine has rewritten from
     /// memory the content of any store files that have gone missing.
     PrepareStop(Ticket),
@@ -91,27 +91,31 @@ impl<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>> Worker<'_, Mc, S> {
         scrubber: &mut Scrubber,
     ) -> Result<(), StoreError> {
         match job {
-            Job::Write(mut records) => {
+            Job::Write(job) => {
                 let started = Stopwatch::start();
-                self.store.write(&records)?;
+                let written = self.store.write(job.records());
                 let time = started.elapsed();
-                event!(trace, "{} records written in {time:?}", records.len());
+                let records = job.records().len();
+                // The gauge reports the disk space, and measures it less often than after each write.
+                let done = job.finish(written.map(|()| DiskSpace::UNKNOWN))?;
+                event!(trace, "{records} records written in {time:?}");
                 self.counters.on_batch(time);
-                self.counters.records.add(records.len());
-                records.clear();
+                self.counters.records.add(records);
                 // Measure the disk before we report the write as done, so that the machine knows the
                 // remaining space before it writes more.
                 self.measure();
                 let mut calls = Calls::new();
-                self.inbox.push_written(records, &mut calls);
+                self.inbox.push_written(done, &mut calls);
                 self.inbox.loop_handle.call(&calls);
             }
-            Job::Load { log, from, upto } => {
-                let read =
-                    |entries: &mut _| self.store.load(log, from..=upto, self.limits.load_bytes, entries);
-                let entries = scrubber.load(self, EntryName { group: None, log, index: from }, read)?;
+            Job::Load(job) => {
+                let first = EntryName { group: None, log: job.log(), index: *job.range().start() };
+                let read = |entries: &mut _| {
+                    self.store.load(job.log(), job.range(), self.limits.load_bytes, entries)
+                };
+                let entries = scrubber.load(self, first, read)?;
                 self.counters.loads.increment();
-                self.inbox.push_loaded(Loaded { log, from, entries });
+                self.inbox.push_loaded(job.finish(entries));
             }
             Job::PrepareStop(ticket) => scrubber.delay_stop(None, ticket),
         }

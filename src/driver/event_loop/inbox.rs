@@ -14,8 +14,8 @@ use super::{Call, Driven, LaneId, LoopHandle, Visit};
 use crate::driver::network::listener::{Remote, Sink};
 use crate::driver::runtime::limits::Limits;
 use crate::driver::runtime::monitor::Monitor;
-use crate::id::LogId;
-use crate::machine::{Machine, RecordOf};
+use crate::machine::Machine;
+use crate::node::JobDoneOf;
 
 /// Requests to visit a machine, which a task collects so that it can wake the loop once with
 /// [`LoopHandle::call`].
@@ -23,13 +23,6 @@ pub(in crate::driver) type Calls = SmallVec<Call, 2>;
 
 /// Selects urgent messages that need not wake the event loop. They stay in the inbox until its next visit.
 pub(in crate::driver) type Patience<M> = Option<fn(&M) -> bool>;
-
-/// Entries that were read from a log.
-pub(in crate::driver) struct Loaded<E> {
-    pub(in crate::driver) log: LogId,
-    pub(in crate::driver) from: u64,
-    pub(in crate::driver) entries: Vec<E>,
-}
 
 /// Why a node stops.
 #[derive(Clone, Debug)]
@@ -98,8 +91,8 @@ impl<Mc: Machine> Queues<Mc> {
 
 /// All inputs that [`Inbox::take`] took in one call. Its queues are reused.
 pub(super) struct Burst<Mc: Machine> {
-    pub(super) written: Option<Vec<RecordOf<Mc>>>,
-    pub(super) loaded: VecDeque<Loaded<Mc::Entry>>,
+    pub(super) written: Option<JobDoneOf<Mc>>,
+    pub(super) loaded: Option<JobDoneOf<Mc>>,
     /// The messages that are [urgent](Machine::is_urgent).
     pub(super) urgent: VecDeque<(Remote, Mc::Message)>,
     pub(super) messages: VecDeque<(Remote, Mc::Message)>,
@@ -110,7 +103,7 @@ impl<Mc: Machine> Default for Burst<Mc> {
     fn default() -> Self {
         Self {
             written: None,
-            loaded: VecDeque::new(),
+            loaded: None,
             urgent: VecDeque::new(),
             messages: VecDeque::new(),
             requests: VecDeque::new(),
@@ -120,7 +113,7 @@ impl<Mc: Machine> Default for Burst<Mc> {
 
 impl<Mc: Machine> Burst<Mc> {
     pub(super) fn is_empty(&self) -> bool {
-        self.loaded.is_empty() && self.messages.is_empty() && self.requests.is_empty()
+        self.loaded.is_none() && self.messages.is_empty() && self.requests.is_empty()
     }
 }
 
@@ -163,18 +156,18 @@ impl<Mc: Machine> Inbox<Mc> {
         result
     }
 
-    /// Reports that the current batch is durable. The emptied buffer `records` goes back to the event loop
-    /// for reuse.
-    pub(in crate::driver) fn push_written(&self, records: Vec<RecordOf<Mc>>, calls: &mut Calls) {
+    /// Reports that the current batch is durable.
+    pub(in crate::driver) fn push_written(&self, done: JobDoneOf<Mc>, calls: &mut Calls) {
         self.queues.change(|queues| {
-            queues.inputs.written = Some(records);
+            queues.inputs.written = Some(done);
             queues.call(Visit::Full, calls);
         });
     }
 
-    /// Adds entries that were read from a log. There is no limit here: the machine limits how many reads it requests.
-    pub(in crate::driver) fn push_loaded(&self, loaded: Loaded<Mc::Entry>) {
-        self.change(|queues| queues.inputs.loaded.push_back(loaded));
+    /// Adds the result of a load. Unlike that of a write it waits under backpressure, because its entries cause
+    /// further notices.
+    pub(in crate::driver) fn push_loaded(&self, done: JobDoneOf<Mc>) {
+        self.change(|queues| queues.inputs.loaded = Some(done));
     }
 
     /// Queues a message without waiting. Returns false, and drops the message, if the queue is full.

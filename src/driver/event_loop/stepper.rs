@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::disk::Job;
 use super::drain::Ticket;
-use super::inbox::{Burst, Loaded, Patience, Stop};
+use super::inbox::{Burst, Patience, Stop};
 use super::node::Shared;
 use super::{Driven, Lane, Outlook, SLICE, Visit};
 use crate::driver::network::listener::Remote;
@@ -151,8 +151,8 @@ impl<Mc: Driven> Stepper<Mc> {
     /// Takes all inputs that wait, and begins to step them. Returns `None` if the node is stopping.
     fn begin_burst(&mut self) -> Option<()> {
         self.shared.inbox.take(&mut self.burst, self.intake).then_some(())?;
-        if let Some(records) = self.burst.written.take() {
-            self.node.written(records);
+        if let Some(done) = self.burst.written.take() {
+            self.node.done(done, self.shared.now());
             self.carry_out();
             // Start the next write right away, so that the disk is busy while we process the remaining
             // inputs.
@@ -169,8 +169,8 @@ impl<Mc: Driven> Stepper<Mc> {
     fn step_burst(&mut self) {
         let began = Stopwatch::start();
         loop {
-            if let Some(Loaded { log, from, entries }) = self.burst.loaded.pop_front() {
-                self.node.loaded(log, from, entries, self.shared.now());
+            if let Some(done) = self.burst.loaded.take() {
+                self.node.done(done, self.shared.now());
                 self.carry_out();
             } else if let Some((from, message)) = self.burst.messages.pop_front() {
                 self.receive(from, message);
@@ -242,16 +242,18 @@ impl<Mc: Driven> Stepper<Mc> {
                     self.shared.counters.notices.increment();
                     self.application.on_notice(notice, &self.shared);
                 }
-                Some(Departure::Load(log, from, upto)) => self.outlet.submit(Job::Load { log, from, upto }),
-                None => return,
+                Some(Departure::Load(..)) | None => break,
             }
+        }
+        if let Some(job) = node::next_load(&mut self.node) {
+            self.outlet.submit(Job::Load(job));
         }
     }
 
-    /// Sends the next batch to the disk thread, unless that is still writing the last one.
+    /// Sends the next batch to the disk thread, unless that still has a job of this node.
     fn begin_batch(&mut self) {
-        if let Some(records) = node::next_batch(&mut self.node) {
-            self.outlet.submit(Job::Write(records));
+        if let Some(job) = node::next_write(&mut self.node) {
+            self.outlet.submit(Job::Write(job));
         }
     }
 }

@@ -8,8 +8,9 @@ use serde::Serialize;
 use super::{Store, StoreError};
 use crate::driver::runtime::lock;
 use crate::driver::runtime::monitor::{Monitor, block_on};
-use crate::durable::{DurableState, Image, Record, RecoverError};
+use crate::durable::{DurableState, Identity, Image, OwnedState, Record, RecoverError};
 use crate::id::{CellId, LogId};
+use crate::node::BlockingStore;
 
 /// An in-memory store for tests. It can fail or pause writes on request.
 ///
@@ -133,6 +134,19 @@ impl<V: Clone, E: Clone> DurableState<V, E> for MemoryStore<V, E> {
 
     fn last_entry(&self, log: LogId) -> Result<Option<(u64, E)>, RecoverError> {
         lock(&self.disk.state).image.last_entry(log)
+    }
+}
+
+impl<V: Clone, E: Clone> OwnedState<V, E> for MemoryStore<V, E> {
+    fn owner(&self) -> Result<Option<Identity>, RecoverError> {
+        lock(&self.disk.state).image.owner()
+    }
+}
+
+impl<V: Clone, E: Clone> MemoryStore<V, E> {
+    pub(super) fn record_owner(&self, owner: Identity) {
+        // An image accepts any owner.
+        let _ = lock(&self.disk.state).image.set_owner(owner);
     }
 }
 

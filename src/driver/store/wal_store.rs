@@ -91,7 +91,7 @@ use super::directory::failed;
 use super::{ScrubStep, Store, StoreError};
 use crate::driver::runtime::directory::{Claim, DirectoryHandle};
 use crate::driver::store::directory::create_directory;
-use crate::durable::{DurableState, Identity, Record, RecoverError};
+use crate::durable::{DurableState, Identity, OwnedState, Record, RecoverError};
 use crate::id::{CellId, GroupId, LogId};
 
 #[cfg(feature = "raft")]
@@ -412,6 +412,18 @@ impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> DurableSt
 
     fn last_entry(&self, log: LogId) -> Result<Option<(u64, E)>, RecoverError> {
         self.view().last_entry(log)
+    }
+}
+
+impl<V, E> WalStore<V, E> {
+    pub(super) const fn identity(&self) -> Identity {
+        self.wal.head.identity
+    }
+}
+
+impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> OwnedState<V, E> for WalStore<V, E> {
+    fn owner(&self) -> Result<Option<Identity>, RecoverError> {
+        Ok(Some(self.identity()))
     }
 }
 

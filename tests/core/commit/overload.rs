@@ -8,7 +8,7 @@ use quorate::commit::{self, Mode, Outcome, Vote, coordinator, participant, paxos
 use quorate::either::{Either, Notice};
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::machine::Machine;
-use quorate::node::{TypedAction, TypedNode};
+use quorate::node::{DiskSpace, StoreJob, TypedAction, TypedNode};
 use quorate::time::Time;
 
 type Work = Vec<u8>;
@@ -67,7 +67,9 @@ impl<M: Machine<Cell: Clone, Entry: Clone>> Protocol<M> {
             for (from, node) in (0..).map(NodeId).zip(&mut nodes) {
                 while let Some(action) = node.poll(now) {
                     match action {
-                        TypedAction::Write(records) => node.written(records),
+                        TypedAction::Store(StoreJob::Write(job)) => {
+                            node.done(job.finish(Ok::<_, ()>(DiskSpace::UNKNOWN)).unwrap(), now);
+                        }
                         TypedAction::Send { to, message, .. } => {
                             let cost = PREPARE_MICROS / if (self.is_prepare)(&message) { 1 } else { 100 };
                             let arrival = free_at.entry((from, to)).or_insert(0);

@@ -34,8 +34,9 @@ impl<S: DotStore + Serialize + DeserializeOwned> Group<S> {
             let random = self.starts.wrapping_mul(0x9e37_79b9_7f4a_7c15);
             let identity = Identity { cluster: ClusterId(1), node: NodeId(node as u64) };
             let run = Incarnation { epoch: Epoch(random), ..incarnation(node, self.disks.len()) };
-            self.nodes
-                .push(WireNode::recover(WireOptions::new(identity, 1200, random), run, disk, 0).unwrap());
+            self.nodes.push(
+                WireNode::recover(WireOptions::with_seed(identity, 1200, random), run, disk, 0).unwrap(),
+            );
         }
     }
 
@@ -58,20 +59,16 @@ impl<S: DotStore + Serialize + DeserializeOwned> Group<S> {
             match action {
                 WireAction::Send { to, packet, .. } => {
                     let to = usize::try_from(to.0).unwrap();
-                    self.nodes[to].receive(None, &packet, self.now).unwrap();
+                    self.nodes[to].receive(NodeId(node as u64), &packet, self.now);
                     awake.push_back(to);
                 }
-                WireAction::Write(records) => {
-                    for record in &records {
-                        self.disks[node].apply(record.clone()).unwrap();
-                    }
-                    self.nodes[node].written(records);
+                WireAction::Store(job) => {
+                    self.nodes[node].done(job.run(&mut self.disks[node]).unwrap(), self.now)
                 }
                 WireAction::Notify(notice) => {
                     assert!(!matches!(notice, Notice::Rejected { .. } | Notice::Duplicate { .. }));
                 }
-                WireAction::Unsendable { error, .. } => panic!("{error}"),
-                WireAction::Load { .. } | WireAction::Measure => unreachable!("replicas need neither"),
+                WireAction::Warn(warning) => panic!("{warning}"),
             }
         }
     }

@@ -163,6 +163,10 @@ impl Machine for NumberedStart {
     type Entry = Never;
     type Notice = ();
 
+    fn seed_config(number: &mut u64, seed: u64) {
+        *number += seed;
+    }
+
     fn step(&mut self, _: InputOf<Self>, _: &mut impl Context<Self>) {}
 }
 
@@ -175,10 +179,6 @@ impl Recover for NumberedStart {
         Ok(Self(number))
     }
 
-    fn renew(number: &mut u64) {
-        *number += 1;
-    }
-
     fn check_durable_state(&self, _: &Image<Never, Never>) -> Result<(), &'static str> {
         Ok(())
     }
@@ -187,7 +187,7 @@ impl Recover for NumberedStart {
 #[test]
 fn both_kinds_renew_their_configuration_for_a_restart() {
     for (mut config, renewed) in [(Either::Left(1), Either::Left(2)), (Either::Right(5), Either::Right(6))] {
-        Either::<NumberedStart, NumberedStart>::renew(&mut config);
+        Either::<NumberedStart, NumberedStart>::seed_config(&mut config, 1);
         assert_eq!(config, renewed);
     }
 }

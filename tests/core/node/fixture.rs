@@ -6,8 +6,11 @@ use std::time::Duration;
 use oorandom::Rand32;
 use quorate::durable::{Identity, Image, Recover};
 use quorate::id::{ClusterId, NodeId};
-use quorate::machine::{Effect, Machine, RecordOf, Release};
-use quorate::node::{InboundStream, WireAction, WireNode, WireOptions};
+use quorate::machine::{Effect, Machine, Release};
+use quorate::node::{
+    BlockingStore, DiskSpace, InboundStream, NodeWarning, StoreJob, StreamStep, WireAction, WireNode,
+    WireOptions, WriteJob,
+};
 use quorate::testing::conformance::{Disk, Driver, Observation, Probe, Script};
 use quorate::time::Time;
 use serde::Serialize;
@@ -16,10 +19,15 @@ use serde::de::DeserializeOwned;
 pub const ONE: NodeId = NodeId(1);
 pub const TWO: NodeId = NodeId(2);
 pub const MTU: usize = 1200;
+const SEED: u64 = 7;
 
 /// All nodes get the same seed.
 pub const fn options(node: NodeId) -> WireOptions {
-    WireOptions::new(Identity { cluster: ClusterId(1), node }, MTU, 7)
+    seeded_options(node, SEED)
+}
+
+pub const fn seeded_options(node: NodeId, seed: u64) -> WireOptions {
+    WireOptions::with_seed(Identity { cluster: ClusterId(1), node }, MTU, seed)
 }
 
 pub fn send(to: NodeId, message: u64) -> Script {
@@ -39,7 +47,7 @@ pub struct Host<M: Machine> {
     pub is_up: bool,
     pub image: Image<M::Cell, M::Entry>,
     pub disk: Disk,
-    batch: Option<Vec<RecordOf<M>>>,
+    batch: Option<WriteJob<M::Cell, M::Entry>>,
     streams: BTreeMap<NodeId, InboundStream>,
 }
 
@@ -77,7 +85,7 @@ impl<M: Hosted> Net<M> {
             carrier,
             waits_for_disk: false,
             has_fixed_seed: false,
-            seed: options(ONE).seed,
+            seed: SEED,
             packets: Vec::new(),
             random: Rand32::new(1),
         }
@@ -89,8 +97,7 @@ impl<M: Hosted> Net<M> {
     }
 
     pub fn boot_on(&mut self, id: NodeId, config: M::Config, image: Image<M::Cell, M::Entry>) {
-        let mut options = options(id);
-        options.seed = self.seed;
+        let mut options = seeded_options(id, self.seed);
         options.max_fragmented_bytes = self.max_fragmented_bytes.unwrap_or(options.max_fragmented_bytes);
         let host = Host {
             node: WireNode::recover(options, config, &image, 0).unwrap(),
@@ -133,17 +140,17 @@ impl<M: Hosted> Net<M> {
                     assert!(packet.len() <= MTU);
                     self.packets.push((id, to, packet));
                 }
-                Some(WireAction::Write(records)) => {
-                    assert!(host.batch.replace(records).is_none(), "two batches at once");
-                    host.write();
+                Some(WireAction::Store(StoreJob::Write(job))) => {
+                    assert!(host.batch.replace(job).is_none(), "two batches at once");
+                    host.write(now);
                 }
-                Some(WireAction::Load { log, from, upto }) => {
-                    let entries = host.image.range(log, from..=upto).cloned().collect();
-                    host.node.loaded(log, from, entries, now);
+                Some(WireAction::Store(StoreJob::Measure(job))) => {
+                    host.node.done(job.finish(host.space()), now)
                 }
-                Some(WireAction::Measure) => host.node.measured(0, host.free_bytes, now),
+                Some(WireAction::Store(job)) => host.node.done(job.run(&mut host.image).unwrap(), now),
                 Some(WireAction::Notify(notice)) => host.notices.push_back(notice),
-                Some(WireAction::Unsendable { error, .. }) => panic!("{error}"),
+                Some(WireAction::Warn(NodeWarning::Store(_))) if host.disk == Disk::Paused => {}
+                Some(WireAction::Warn(warning)) => panic!("{warning}"),
                 None => {}
             }
         }
@@ -171,11 +178,11 @@ impl<M: Hosted> Net<M> {
     fn deliver(&mut self, (from, to, packet): (NodeId, NodeId, Vec<u8>)) {
         let Some(host) = self.hosts.get_mut(&to).filter(|host| host.is_up) else { return };
         if self.carrier != Carrier::Streams {
-            return assert_eq!(host.node.receive(None, &packet, self.now), Ok(from));
+            return host.node.receive(from, &packet, self.now);
         }
         let stream = host.streams.entry(from).or_insert_with(|| host.node.accept(None));
         for bytes in packet.chunks(7) {
-            host.node.receive_stream(stream, bytes, self.now).unwrap();
+            assert_ne!(host.node.receive_stream(stream, bytes, self.now), StreamStep::Close);
         }
     }
 
@@ -197,13 +204,17 @@ impl<M: Hosted> Net<M> {
 }
 
 impl<M: Hosted> Host<M> {
-    fn write(&mut self) {
-        let Some(records) = self.batch.take_if(|_| self.disk != Disk::Paused) else { return };
+    fn write(&mut self, now: Time) {
+        let Some(job) = self.batch.take_if(|_| self.disk != Disk::Paused) else { return };
         self.is_up &= self.disk == Disk::Working;
         if self.is_up {
-            records.iter().for_each(|record| self.image.apply(record.clone()).unwrap());
-            self.node.written(records);
+            let written = self.image.persist(job.records()).map(|()| self.space());
+            self.node.done(job.finish(written).unwrap(), now);
         }
+    }
+
+    const fn space(&self) -> DiskSpace {
+        DiskSpace { used_bytes: Some(0), free_bytes: Some(self.free_bytes) }
     }
 }
 
@@ -232,6 +243,7 @@ impl Driver for Net<Probe> {
 
     fn set_disk(&mut self, node: NodeId, disk: Disk) {
         self.host(node).disk = disk;
-        self.host(node).write();
+        let now = self.now;
+        self.host(node).write(now);
     }
 }

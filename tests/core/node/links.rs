@@ -7,7 +7,7 @@ use oorandom::Rand32;
 use quorate::durable::{Identity, Image, Record};
 use quorate::id::{ClusterId, LogId, NodeId};
 use quorate::machine::{Machine, RecordOf};
-use quorate::node::{WireAction, WireNode, WireOptions};
+use quorate::node::{DiskSpace, NodeWarning, StoreJob, WireAction, WireNode, WireOptions, WriteJob};
 use quorate::time::Time;
 use quorate::wire;
 use serde::Serialize;
@@ -62,8 +62,7 @@ pub struct Site<M: Machine> {
     pub capacity: Option<u64>,
     used: u64,
     sizes: BTreeMap<(LogId, u64), u64>,
-    batch: Option<(Time, Vec<RecordOf<M>>)>,
-    loads: VecDeque<(LogId, u64, u64)>,
+    batch: Option<(Time, WriteJob<M::Cell, M::Entry>)>,
 }
 
 pub struct Sites<M: Machine> {
@@ -75,7 +74,7 @@ pub struct Sites<M: Machine> {
     config: Box<dyn Fn(NodeId) -> M::Config>,
     packet_bytes: usize,
     /// The receiver and the bytes of each packet, by its arrival and its number.
-    packets: BTreeMap<(Time, u64), (usize, Vec<u8>)>,
+    packets: BTreeMap<(Time, u64), (NodeId, usize, Vec<u8>)>,
     sent: u64,
 }
 
@@ -103,7 +102,7 @@ impl<M: Hosted + Machine<Entry: Serialize>> Sites<M> {
     pub fn start(&mut self, at: usize) {
         let me = NodeId(at as u64);
         let identity = Identity { cluster: CLUSTER, node: me };
-        let options = WireOptions::new(identity, self.packet_bytes, self.random.rand_u32().into());
+        let options = WireOptions::with_seed(identity, self.packet_bytes, self.random.rand_u32().into());
         let site = &mut self.sites[at];
         site.node = Some(WireNode::recover(options, (self.config)(me), &site.image, 0).unwrap());
     }
@@ -112,7 +111,6 @@ impl<M: Hosted + Machine<Entry: Serialize>> Sites<M> {
         let site = &mut self.sites[at];
         site.node = None;
         site.batch = None;
-        site.loads.clear();
     }
 
     pub fn set_paths(&mut self, path: Path) {
@@ -142,9 +140,9 @@ impl<M: Hosted + Machine<Entry: Serialize>> Sites<M> {
             let Some(next) = next.filter(|next| *next <= end) else { break };
             self.now = self.now.max(next);
             while let Some(entry) = self.packets.first_entry().filter(|entry| entry.key().0 <= self.now) {
-                let (to, packet) = entry.remove();
+                let (from, to, packet) = entry.remove();
                 if let Some(node) = &mut self.sites[to].node {
-                    node.receive(None, &packet, self.now).unwrap();
+                    node.receive(from, &packet, self.now);
                 }
             }
             (0..self.sites.len()).for_each(|at| self.serve(at));
@@ -158,21 +156,20 @@ impl<M: Hosted + Machine<Entry: Serialize>> Sites<M> {
         while self.sites[at].deadline().is_some_and(|deadline| deadline <= now) {
             let site = &mut self.sites[at];
             site.serve_disk(now);
+            let space = site.space();
             let node = site.node.as_mut().unwrap();
             match node.poll(now) {
-                Some(WireAction::Send { to, packet, is_urgent }) => {
+                Some(WireAction::Send { to, packet, is_urgent, .. }) => {
                     self.send(at, to.0.try_into().unwrap(), packet, is_urgent);
                 }
-                Some(WireAction::Write(records)) => site.batch = Some((now.after(site.sync), records)),
-                Some(WireAction::Load { log, from, upto }) => {
-                    site.loads.push_back((log, from, upto));
-                    site.serve_disk(now);
+                Some(WireAction::Store(StoreJob::Write(job))) => {
+                    site.batch = Some((now.after(site.sync), job))
                 }
-                Some(WireAction::Measure) => {
-                    node.measured(site.used, site.capacity.unwrap_or(1 << 40) - site.used, now);
-                }
+                Some(WireAction::Store(StoreJob::Measure(job))) => node.done(job.finish(space), now),
+                Some(WireAction::Store(job)) => node.done(job.run(&mut site.image).unwrap(), now),
                 Some(WireAction::Notify(notice)) => site.notices.push(notice),
-                Some(WireAction::Unsendable { error, .. }) => panic!("{error}"),
+                Some(WireAction::Warn(NodeWarning::Store(_))) if site.is_disk_hung => {}
+                Some(WireAction::Warn(warning)) => panic!("{warning}"),
                 None => {}
             }
         }
@@ -194,7 +191,10 @@ impl<M: Hosted + Machine<Entry: Serialize>> Sites<M> {
         if self.random.rand_range(0..1000) >= link.path.loss_per_mille {
             let jitter = Duration::from_micros(self.random.rand_range(0..link.path.jitter_micros + 1).into());
             self.sent += 1;
-            self.packets.insert((leaves_at.after(link.path.latency + jitter), self.sent), (to, packet));
+            self.packets.insert(
+                (leaves_at.after(link.path.latency + jitter), self.sent),
+                (NodeId(from as u64), to, packet),
+            );
         }
     }
 }
@@ -211,7 +211,6 @@ impl<M: Hosted + Machine<Entry: Serialize>> Site<M> {
             used: 0,
             sizes: BTreeMap::new(),
             batch: None,
-            loads: VecDeque::new(),
         }
     }
 
@@ -220,17 +219,19 @@ impl<M: Hosted + Machine<Entry: Serialize>> Site<M> {
         self.node.as_ref()?.deadline().into_iter().chain(written).min()
     }
 
-    /// Finishes the write if it is due, and then the loads behind it.
+    /// Finishes the write if it is due.
     fn serve_disk(&mut self, now: Time) {
-        if let Some((_, records)) = self.batch.take_if(|(at, _)| *at <= now && !self.is_disk_hung) {
-            records.iter().for_each(|record| self.write(record));
-            self.node.as_mut().unwrap().written(records);
+        if let Some((_, job)) = self.batch.take_if(|(at, _)| *at <= now && !self.is_disk_hung) {
+            job.records().iter().for_each(|record| self.write(record));
+            let done = job.finish(Ok::<_, ()>(self.space())).unwrap();
+            self.node.as_mut().unwrap().done(done, now);
         }
-        while self.batch.is_none()
-            && let Some((log, from, upto)) = self.loads.pop_front()
-        {
-            let entries = self.image.range(log, from..=upto).cloned().collect();
-            self.node.as_mut().unwrap().loaded(log, from, entries, now);
+    }
+
+    fn space(&self) -> DiskSpace {
+        DiskSpace {
+            used_bytes: Some(self.used),
+            free_bytes: Some(self.capacity.unwrap_or(1 << 40) - self.used),
         }
     }
 

@@ -1,11 +1,13 @@
 //! The pollable node, in virtual time on a network and disks in memory.
 #![allow(missing_docs, unreachable_pub, reason = "a test")]
 
+mod addresses;
 #[cfg(feature = "crdt")]
 mod distant_crdts;
 mod failovers;
 mod families;
 mod fixture;
+mod jobs;
 mod lagging;
 mod lines;
 mod links;
@@ -20,6 +22,7 @@ mod replicas;
 mod sender;
 mod service;
 mod slow_followers;
+mod starts;
 #[path = "../../support/tier.rs"]
 mod tier;
 mod unreadable;

@@ -1,14 +1,17 @@
 //! Identities, capabilities and fragments, with a machine that sends bytes.
 
 use proptest::prelude::*;
+use quorate::durable::Image;
 use quorate::id::{ClusterId, NodeId};
 use quorate::machine::{Capabilities, Context, Input, InputOf, Machine, Never, Origin};
-use quorate::node::{PacketError, WireAction, WireNode, WireOptions, WireStartError};
+use quorate::node::{
+    NodeWarning, PacketError, StreamStep, WireAction, WireNode, WireOptions, WireStartError,
+};
 use quorate::time::Time;
 use quorate::wire::EncodeError;
 use quorate::wire::frame::{self, Address, Decoder, Expected, FrameError};
 
-use crate::fixture::{MTU, ONE, TWO, options};
+use crate::fixture::{MTU, ONE, TWO, options, seeded_options};
 
 /// Sends each request to the second node, and reports each message. Only a new release understands an empty one.
 struct Courier<const IS_NEW: bool = true>;
@@ -42,7 +45,7 @@ impl<const IS_NEW: bool> Machine for Courier<IS_NEW> {
 }
 
 fn courier<const IS_NEW: bool>(options: WireOptions) -> WireNode<Courier<IS_NEW>> {
-    WireNode::recover_with(options, (), |()| Ok(Courier)).unwrap()
+    WireNode::recover_with(options, (), &Image::default(), |()| Ok(Courier)).unwrap()
 }
 
 /// The packets and the notices of a node.
@@ -53,10 +56,24 @@ fn drain<const IS_NEW: bool>(node: &mut WireNode<Courier<IS_NEW>>) -> (Vec<Vec<u
         match action {
             WireAction::Send { packet, .. } => packets.push(packet),
             WireAction::Notify(notice) => notices.push(notice),
-            _ => panic!("an unexpected action"),
+            WireAction::Warn(warning) => panic!("{warning}"),
+            WireAction::Store(_) => panic!("a courier stores nothing"),
         }
     }
     (packets, notices)
+}
+
+/// Why the node has refused its last packet, if it has. Takes its next action.
+fn refusal_of(node: &mut WireNode<Courier>) -> Option<PacketError> {
+    match node.poll(Time::ZERO)? {
+        WireAction::Warn(NodeWarning::BadPacket { error, .. }) => Some(error),
+        _ => None,
+    }
+}
+
+fn refusal(node: &mut WireNode<Courier>, packet: &[u8]) -> Option<PacketError> {
+    node.receive(ONE, packet, Time::ZERO);
+    refusal_of(node)
 }
 
 fn packets_of(options: WireOptions, message: &[u8]) -> Vec<Vec<u8>> {
@@ -70,16 +87,16 @@ fn received<'a>(
     node: &mut WireNode<Courier>,
     packets: impl IntoIterator<Item = &'a Vec<u8>>,
 ) -> Vec<Vec<u8>> {
-    packets.into_iter().for_each(|packet| _ = node.receive(None, packet, Time::ZERO).unwrap());
+    packets.into_iter().for_each(|packet| node.receive(ONE, packet, Time::ZERO));
     drain(node).1
 }
 
 /// Whether an empty message arrives. The answers of the receiver travel back.
 fn sends_empty<const IS_NEW: bool>(one: &mut WireNode<Courier>, two: &mut WireNode<Courier<IS_NEW>>) -> bool {
     one.request(Vec::new(), Time::ZERO);
-    drain(one).0.iter().for_each(|packet| _ = two.receive(None, packet, Time::ZERO).unwrap());
+    drain(one).0.iter().for_each(|packet| two.receive(ONE, packet, Time::ZERO));
     let (answers, notices) = drain(two);
-    answers.iter().for_each(|packet| _ = one.receive(None, packet, Time::ZERO).unwrap());
+    answers.iter().for_each(|packet| one.receive(TWO, packet, Time::ZERO));
     assert_eq!(drain(one).0.len(), 0, "an answer causes no answer");
     !notices.is_empty()
 }
@@ -124,15 +141,15 @@ fn packets_of_the_wrong_nodes_are_refused() {
     frame::encode(Address { cluster: ClusterId(1), sender: TWO, receiver: TWO }, &vec![1_u8], 64, &mut own)
         .unwrap();
     let greeting = frame::keep_alive(Address { cluster: ClusterId(1), sender: NodeId(3), receiver: TWO });
-    let mut refusal = |certified, packet: &[u8]| two.receive(certified, packet, Time::ZERO).unwrap_err();
-    let unknown = |found| PacketError::Frame(FrameError::UnknownSender { found });
-    assert_eq!(refusal(Some(NodeId(3)), &packet), unknown(ONE));
-    assert_eq!(refusal(None, &own), unknown(TWO));
-    assert_eq!(refusal(None, &[&greeting[..], &packet].concat()), unknown(ONE));
+    let unknown = |found| Some(PacketError::Frame(FrameError::UnknownSender { found }));
+    two.receive_certified(NodeId(3), ONE, &packet, Time::ZERO);
+    assert_eq!(refusal_of(&mut two), unknown(ONE));
+    assert_eq!(refusal(&mut two, &own), unknown(TWO));
+    assert_eq!(refusal(&mut two, &[&greeting[..], &packet].concat()), unknown(ONE));
     let wrong_cluster = PacketError::Frame(FrameError::WrongCluster { found: ClusterId(9) });
-    assert_eq!(refusal(None, &packets_of(foreign, b"a")[0]), wrong_cluster);
-    assert_eq!(refusal(None, &packet[..packet.len() - 1]), PacketError::Truncated);
-    assert_eq!(refusal(None, &[]), PacketError::Truncated);
+    assert_eq!(refusal(&mut two, &packets_of(foreign, b"a")[0]), Some(wrong_cluster));
+    assert_eq!(refusal(&mut two, &packet[..packet.len() - 1]), Some(PacketError::Truncated));
+    assert_eq!(refusal(&mut two, &[]), Some(PacketError::Truncated));
     assert_eq!(drain(&mut two).1.len(), 0);
 }
 
@@ -152,21 +169,15 @@ fn fragments_from_before_a_restart_join_no_message() {
     let [before, after] = [1, 2].map(|byte| packets_of(options(ONE), &[byte; 2000]));
     let mut two = courier(options(TWO));
     assert_eq!(received(&mut two, &before[..1]).len(), 0);
-    assert_eq!(two.receive(None, &after[1], Time::ZERO), Err(PacketError::Frame(FrameError::Checksum)));
+    assert_eq!(refusal(&mut two, &after[1]), Some(PacketError::Frame(FrameError::Checksum)));
     // With a new seed, the packets do not meet.
-    let mut reseeded = options(ONE);
-    reseeded.seed += 1;
-    let after = packets_of(reseeded, &[2; 2000]);
+    let after = packets_of(seeded_options(ONE, 8), &[2; 2000]);
     assert_eq!(received(&mut two, [&before[0], &after[1], &after[0]]), [[2; 2000]]);
 }
 
 #[test]
 fn incomplete_packets_and_peers_are_bounded() {
-    let fragments = |node, seed| {
-        let mut options = options(node);
-        options.seed = seed;
-        packets_of(options, &[1; 2000])
-    };
+    let fragments = |node, seed| packets_of(seeded_options(node, seed), &[1; 2000]);
     let mut few_peers = options(TWO);
     few_peers.max_peers = 1;
     few_peers.max_incomplete = 16;
@@ -189,7 +200,7 @@ fn a_new_peer_replaces_the_most_silent_one() {
     let mut two = courier(two_peers);
     let [silent, lively, new] = [1, 3, 4].map(|id| packets_of(options(NodeId(id)), &[1; 2000]));
     for (time, fragments) in (0..).zip([&silent, &lively, &new]) {
-        two.receive(None, &fragments[0], Time(time)).unwrap();
+        two.receive(ONE, &fragments[0], Time(time));
     }
     assert_eq!(received(&mut two, [&lively[1]]).len(), 1);
     assert_eq!(received(&mut two, [&silent[1]]).len(), 0);
@@ -200,14 +211,12 @@ fn a_message_over_the_limit_is_reported_at_both_ends() {
     let mut one = courier::<true>(options(ONE));
     one.request(vec![1; 9000], Time::ZERO);
     let error = EncodeError::TooLong { limit: 8192 };
-    assert!(
-        matches!(one.poll(Time::ZERO), Some(WireAction::Unsendable { to: TWO, error: found }) if found == error)
-    );
+    let expected = NodeWarning::Unsendable { to: TWO, error };
+    assert!(matches!(one.poll(Time::ZERO), Some(WireAction::Warn(found)) if found == expected));
     let mut generous = options(ONE);
     generous.max_fragmented_bytes = 10_000;
     let mut two = courier::<true>(options(TWO));
-    let refusal =
-        packets_of(generous, &[1; 9000]).iter().find_map(|it| two.receive(None, it, Time::ZERO).err());
+    let refusal = packets_of(generous, &[1; 9000]).iter().find_map(|it| refusal(&mut two, it));
     assert!(matches!(refusal, Some(PacketError::TooLong { .. })), "{refusal:?}");
 }
 
@@ -216,7 +225,7 @@ fn invalid_options_are_refused_by_name() {
     let field = |change: fn(&mut WireOptions)| {
         let mut options = options(ONE);
         change(&mut options);
-        match WireNode::<Courier>::recover_with(options, (), |()| Ok(Courier)) {
+        match WireNode::<Courier>::recover_with(options, (), &Image::default(), |()| Ok(Courier)) {
             Err(WireStartError::Limits(error)) => error.field,
             other => panic!("{other:?}"),
         }
@@ -252,10 +261,7 @@ fn packets_and_fragments_have_the_documented_layout() {
 fn an_invalid_or_nested_fragment_is_refused() {
     let nested = fragment_of(1, 0, 1, &fragment_of(2, 0, 2, &[]));
     for packet in [frame_of(3, &[0; 9]), fragment_of(1, 2, 2, &[]), nested] {
-        assert_eq!(
-            courier::<true>(options(TWO)).receive(None, &packet, Time::ZERO),
-            Err(PacketError::Fragment)
-        );
+        assert_eq!(refusal(&mut courier(options(TWO)), &packet), Some(PacketError::Fragment));
     }
 }
 
@@ -267,16 +273,16 @@ proptest! {
         let mut two = courier(options(TWO));
         let mut stream = two.accept(None);
         for (kind, body) in frames {
-            let _ = two.receive(None, &frame_of(kind, &body), Time::ZERO);
+            two.receive(ONE, &frame_of(kind, &body), Time::ZERO);
             let _ = two.receive_stream(&mut stream, &frame_of(kind, &body), Time::ZERO);
         }
-        drain(&mut two);
+        while two.poll(Time::ZERO).is_some() {}
         prop_assert_eq!(received(&mut two, &packets_of(options(ONE), &[1; 2000])), [[1; 2000]]);
     }
 
     #[test]
     fn a_message_of_any_length_fits_any_packet_size(length in 1..8000_usize, mtu in 110..3000_usize) {
-        let sized = |node| WireOptions::new(options(node).identity, mtu, 7);
+        let sized = |node| WireOptions::with_seed(options(node).identity, mtu, 7);
         let message: Vec<u8> = (0..=250).cycle().take(length).collect();
         let packets = packets_of(sized(ONE), &message);
         prop_assert!(packets.iter().all(|packet| packet.len() <= mtu));
@@ -286,11 +292,7 @@ proptest! {
 
 #[test]
 fn a_burst_whose_fragments_interleave_arrives() {
-    let fragments = |seed| {
-        let mut options = options(ONE);
-        options.seed = seed;
-        packets_of(options, &[1; 2000])
-    };
+    let fragments = |seed| packets_of(seeded_options(ONE, seed), &[1; 2000]);
     let packets: Vec<_> = (0..100).map(fragments).collect();
     let interleaved = [0, 1].into_iter().flat_map(|at| packets.iter().map(move |packet| &packet[at]));
     assert_eq!(received(&mut courier(options(TWO)), interleaved).len(), 100);
@@ -307,8 +309,8 @@ fn a_stream_gets_keep_alives_during_a_long_message() {
     let mut two = courier::<true>(on_stream(TWO));
     let mut stream = two.accept(None);
     for (second, piece) in (0..).zip(packet.chunks(20_000).take(4)) {
-        let reply = two.receive_stream(&mut stream, piece, Time(second * 1_000_000_000)).unwrap();
-        assert!(reply.is_some(), "silent in second {second}");
+        let reply = two.receive_stream(&mut stream, piece, Time(second * 1_000_000_000));
+        assert!(matches!(reply, StreamStep::Reply(_)), "silent in second {second}");
     }
 }
 
@@ -319,7 +321,8 @@ fn fragments_carry_no_packet_of_another_sender() {
     frame::encode(address, &vec![1_u8], 64, &mut other).unwrap();
     let mut two = courier::<true>(options(TWO));
     let refusal = PacketError::Frame(FrameError::UnknownSender { found: NodeId(3) });
-    assert_eq!(two.receive(Some(ONE), &fragment_of(1, 0, 1, &other), Time::ZERO), Err(refusal));
+    two.receive_certified(ONE, ONE, &fragment_of(1, 0, 1, &other), Time::ZERO);
+    assert_eq!(refusal_of(&mut two), Some(refusal));
     assert_eq!(drain(&mut two).1.len(), 0);
 }
 
@@ -330,7 +333,7 @@ fn a_message_expires_only_after_a_pause_between_its_fragments() {
         let mut now = Time::ZERO;
         let mut arrived = 0;
         for packet in packets_of(options(ONE), &[1; 5000]) {
-            node.receive(None, &packet, now).unwrap();
+            node.receive(ONE, &packet, now);
             now = now.after(std::time::Duration::from_secs(pause_seconds));
             while node.deadline().is_some_and(|deadline| deadline <= now) {
                 arrived += usize::from(matches!(node.poll(now), Some(WireAction::Notify(_))));
@@ -338,4 +341,19 @@ fn a_message_expires_only_after_a_pause_between_its_fragments() {
         }
         assert_eq!((arrived, node.deadline()), (messages, None));
     }
+}
+
+#[test]
+fn bad_bytes_close_their_stream_and_cause_a_warning() {
+    let mut node = courier::<true>(options(TWO));
+    let mut stream = node.accept(None);
+    assert_eq!(node.receive_stream(&mut stream, b"GET /", Time::ZERO), StreamStep::Close);
+    assert_eq!(refusal_of(&mut node), Some(PacketError::Frame(FrameError::Magic)));
+}
+
+#[test]
+fn a_flood_of_bad_packets_leaves_few_warnings() {
+    let mut node = courier::<true>(options(TWO));
+    (0..1000).for_each(|_| node.receive(ONE, b"GET /", Time::ZERO));
+    assert_eq!(std::iter::from_fn(|| refusal_of(&mut node)).count(), 64);
 }

@@ -5,12 +5,12 @@ use std::time::Duration;
 use quorate::durable::{Image, Record, Recover};
 use quorate::id::{CellId, LogId, NodeId, RequestId};
 use quorate::machine::{Effect, Release};
-use quorate::node::{TypedAction, TypedNode, WireAction};
+use quorate::node::{StoreJob, TypedAction, TypedNode, WireAction};
 use quorate::replicated::{Replica, Request};
 use quorate::testing::conformance::{self, Observation, Probe};
 use quorate::time::{Delay, Time};
 
-use crate::fixture::{Carrier, Net, ONE, TWO, send};
+use crate::fixture::{Carrier, Host, Net, ONE, TWO, send};
 use crate::lines::{Lines, member};
 
 fn started(me: NodeId) -> TypedNode<Probe> {
@@ -59,9 +59,9 @@ fn the_deadline_is_due_while_an_action_is_ready() {
     let timer = Effect::SetTimer { timer: 0, after: Delay::exactly(Duration::from_nanos(9)) };
     node.request(vec![put(), mark, timer], Time::ZERO);
     assert_eq!(node.deadline(), Some(Time::ZERO), "a batch can begin");
-    let Some(TypedAction::Write(records)) = node.poll(Time::ZERO) else { panic!("no batch") };
+    let Some(TypedAction::Store(job)) = node.poll(Time::ZERO) else { panic!("no batch") };
     assert_eq!(node.deadline(), Some(Time(9)), "the node waits for the disk");
-    node.written(records);
+    node.done(job.run(&mut Image::default()).unwrap(), Time::ZERO);
     assert_eq!(node.deadline(), Some(Time::ZERO), "a notice is ready");
     assert!(matches!(node.poll(Time::ZERO), Some(TypedAction::Notify(Observation::Mark(1)))));
     assert_eq!(node.deadline(), Some(Time(9)));
@@ -91,8 +91,8 @@ fn long_work_pauses_so_that_the_loop_can_receive() {
     let mut node = started(ONE).with_batch_records(1);
     node.request(vec![put(), put()], Time::ZERO);
     for _ in 0..2 {
-        let Some(TypedAction::Write(records)) = node.poll(Time::ZERO) else { panic!("no batch") };
-        node.written(records);
+        let Some(TypedAction::Store(job)) = node.poll(Time::ZERO) else { panic!("no batch") };
+        node.done(job.run(&mut Image::default()).unwrap(), Time::ZERO);
         assert!(node.poll(Time::ZERO).is_none());
     }
     node.request((0..100).flat_map(|message| send(ONE, message)).collect(), Time::ZERO);
@@ -112,7 +112,7 @@ fn a_round_applies_only_a_few_steps_of_a_backlog() {
     net.boot(ONE, member(ONE, |config| config.raft.voters = vec![ONE]));
     net.until(Duration::from_secs(2), |_| None::<()>);
     let now = net.now;
-    let node = &mut net.host(ONE).node;
+    let Host { node, image, .. } = net.host(ONE);
     for id in (0..).map(RequestId).take(WRITES) {
         node.request(Request::Write { id, command: String::new(), number: None }, now);
     }
@@ -120,8 +120,8 @@ fn a_round_applies_only_a_few_steps_of_a_backlog() {
     let mut applied = 0;
     while node.deadline().is_some_and(|deadline| deadline <= now) {
         while let Some(action) = node.poll(now) {
-            if let WireAction::Write(records) = action {
-                node.written(records);
+            if let WireAction::Store(job) = action {
+                node.done(job.run(image).unwrap(), now);
             }
         }
         let calls = node.machine().state().0.len() - applied;
@@ -138,7 +138,10 @@ fn a_load_precedes_the_batch_of_later_records() {
     node.request(std::iter::repeat_n(load, 40).chain([put()]).collect(), Time::ZERO);
     let mut is_load = Vec::new();
     while node.deadline().is_some() {
-        is_load.extend(node.poll(Time::ZERO).map(|action| matches!(action, TypedAction::Load { .. })));
+        if let Some(TypedAction::Store(job)) = node.poll(Time::ZERO) {
+            is_load.push(matches!(job, StoreJob::Load(_)));
+            node.done(job.run(&mut Image::default()).unwrap(), Time::ZERO);
+        }
     }
     assert_eq!(is_load, [[true; 40].as_slice(), &[false]].concat());
 }
@@ -154,17 +157,9 @@ fn an_immediate_notice_precedes_the_batch_of_later_records() {
     while node.deadline().is_some() {
         match node.poll(Time::ZERO) {
             Some(TypedAction::Notify(Observation::Mark(1))) => is_notified = true,
-            Some(TypedAction::Write(_)) => return assert!(is_notified, "a crash could lose the notice"),
+            Some(TypedAction::Store(_)) => return assert!(is_notified, "a crash could lose the notice"),
             _ => {}
         }
     }
     panic!("nothing was written");
-}
-
-#[test]
-fn the_manual_shows_the_loop_that_its_programs_include() {
-    assert!(
-        include_str!("../../../docs/embed/event-loop.md")
-            .contains(include_str!("../../../docs/embed/event-loop.rs"))
-    );
 }

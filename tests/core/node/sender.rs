@@ -1,4 +1,4 @@
-//! A machine that sends whatever it is given. `tests/driver/node` includes this file too.
+//! A machine that sends whatever it is given.
 
 use std::marker::PhantomData;
 

@@ -2,8 +2,9 @@
 
 use std::marker::PhantomData;
 
+use quorate::durable::Image;
 use quorate::id::NodeId;
-use quorate::node::{PacketError, WireAction, WireNode};
+use quorate::node::{NodeWarning, PacketError, WireAction, WireNode};
 use quorate::time::Time;
 use quorate::wire::EncodeError;
 use serde::de::DeserializeOwned;
@@ -14,7 +15,9 @@ use crate::sender::Sender;
 
 /// The positions of the messages that the sender reports. The receiver must refuse exactly these.
 fn reported<M: PartialEq + Serialize + DeserializeOwned>(messages: Vec<M>) -> Vec<usize> {
-    let start = |me: NodeId| WireNode::recover_with(options(me), (), |()| Ok(Sender::<M>(PhantomData)));
+    let start = |me: NodeId| {
+        WireNode::recover_with(options(me), (), &Image::default(), |()| Ok(Sender::<M>(PhantomData)))
+    };
     let mut sender = start(ONE).unwrap();
     let mut receiver = start(TWO).unwrap();
     let mut reported = Vec::new();
@@ -23,17 +26,27 @@ fn reported<M: PartialEq + Serialize + DeserializeOwned>(messages: Vec<M>) -> Ve
         sender.request(message, Time::ZERO);
         while let Some(action) = sender.poll(Time::ZERO) {
             match action {
-                WireAction::Unsendable { to: TWO, error: EncodeError::Unreadable } => reported.push(position),
-                WireAction::Send { packet, .. } => match receiver.receive(None, &packet, Time::ZERO) {
-                    Err(PacketError::Unreadable { .. }) => refused.push(position),
-                    other => assert_eq!(other, Ok(ONE)),
-                },
+                WireAction::Warn(
+                    warning @ NodeWarning::Unsendable { to: TWO, error: EncodeError::Unreadable },
+                ) => {
+                    assert!(warning.to_string().contains("cannot be decoded"), "{warning}");
+                    reported.push(position);
+                }
+                WireAction::Send { packet, .. } => receiver.receive(ONE, &packet, Time::ZERO),
                 _ => panic!("an unexpected action"),
             }
         }
-        // The receiver greets, so later messages go to a peer that the sender knows.
-        while let Some(WireAction::Send { packet, .. }) = receiver.poll(Time::ZERO) {
-            assert_eq!(sender.receive(None, &packet, Time::ZERO), Ok(TWO));
+        while let Some(action) = receiver.poll(Time::ZERO) {
+            match action {
+                WireAction::Warn(NodeWarning::BadPacket {
+                    error: PacketError::Unreadable { .. }, ..
+                }) => {
+                    refused.push(position);
+                }
+                // The receiver greets, so later messages go to a peer that the sender knows.
+                WireAction::Send { packet, .. } => sender.receive(TWO, &packet, Time::ZERO),
+                _ => panic!("an unexpected action"),
+            }
         }
     }
     assert_eq!(reported, refused);

@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use quorate::durable::{Identity, Image};
 use quorate::id::{ClusterId, NodeId, RequestId};
-use quorate::machine::RecordOf;
-use quorate::node::{WireAction, WireNode, WireOptions};
+use quorate::node::{DiskSpace, StoreJob, WireAction, WireNode, WireOptions, WriteJob};
 use quorate::raft;
-use quorate::replicated::{Config, Member, Message, Notice, Replica, Request, Timer};
+use quorate::replicated::{Config, Member, Message, Notice, Operation, Replica, Request, Timer};
 use quorate::time::Time;
 
 use crate::bench::{Bench, ID, Item, List, item};
@@ -96,6 +95,8 @@ fn the_first_write_of_a_follower_outlasts_a_repeated_batch() {
     cluster.expect_notice(follower, |notice| matches!(notice, Notice::Applied { .. }));
 }
 
+const SPACE: DiskSpace = DiskSpace { used_bytes: Some(0), free_bytes: Some(1 << 40) };
+
 /// Three nodes with the default settings. Each has a loop that does nothing else while its disk syncs.
 struct Sites {
     sites: Vec<Site>,
@@ -107,10 +108,10 @@ struct Sites {
 
 struct Site {
     node: WireNode<Replica<List>>,
-    /// The records of the running sync, and its end.
-    syncing: Option<(Vec<RecordOf<Replica<List>>>, Time)>,
-    /// The packets for this node, each with its arrival.
-    packets: VecDeque<(Vec<u8>, Time)>,
+    /// The job of the running sync, and its end.
+    syncing: Option<(WriteJob<raft::Cell, raft::Entry<Operation>>, Time)>,
+    /// The packets for this node, each with its sender and its arrival.
+    packets: VecDeque<(NodeId, Vec<u8>, Time)>,
     requests: Vec<Request<Item, ()>>,
 }
 
@@ -120,7 +121,7 @@ impl Sites {
         let cluster = ClusterId(1);
         let voters = [0, 1, 2].map(NodeId);
         let start = |me: NodeId| {
-            let options = WireOptions::new(Identity { cluster, node: me }, 1200, me.0 + 1);
+            let options = WireOptions::with_seed(Identity { cluster, node: me }, 1200, me.0 + 1);
             let member = Member { me, config: Config::new(raft::Config::new(cluster, voters)).into() };
             let node = WireNode::recover(options, member, &Image::default(), 0).unwrap();
             Site { node, syncing: None, packets: VecDeque::new(), requests: Vec::new() }
@@ -159,22 +160,27 @@ impl Sites {
         let now = self.now;
         loop {
             let site = &mut self.sites[at];
-            if let Some((records, _)) = site.syncing.take_if(|(_, end)| *end <= now) {
-                site.node.written(records);
+            if let Some((job, _)) = site.syncing.take_if(|(_, end)| *end <= now) {
+                site.node.done(job.finish(Ok::<_, ()>(SPACE)).unwrap(), now);
             }
             if site.syncing.is_some() {
                 return;
             }
             match site.node.poll(now) {
-                Some(WireAction::Write(records)) => site.syncing = Some((records, now.after(self.sync))),
-                Some(WireAction::Measure) => site.node.measured(0, 1 << 40, now),
+                Some(WireAction::Store(StoreJob::Write(job))) => {
+                    site.syncing = Some((job, now.after(self.sync)))
+                }
+                Some(WireAction::Store(StoreJob::Measure(job))) => site.node.done(job.finish(SPACE), now),
+                Some(WireAction::Store(StoreJob::Claim(job))) => {
+                    site.node.done(job.finish(Ok::<_, ()>(())).unwrap(), now);
+                }
                 Some(WireAction::Send { to, packet, .. }) => {
                     let receiver = &mut self.sites[usize::try_from(to.0).unwrap()];
-                    receiver.packets.push_back((packet, now.after(self.round_trip / 2)));
+                    receiver.packets.push_back((NodeId(at as u64), packet, now.after(self.round_trip / 2)));
                 }
                 Some(WireAction::Notify(Notice::Failed { error, .. })) => panic!("at node {at}: {error}"),
                 Some(WireAction::Notify(notice)) => self.answers += usize::from(notice.request().is_some()),
-                Some(WireAction::Load { .. } | WireAction::Unsendable { .. }) => {
+                Some(WireAction::Store(StoreJob::Load(_)) | WireAction::Warn(_)) => {
                     panic!("all entries are cached, and fit into a packet")
                 }
                 None if site.take_inputs(now) => {}
@@ -187,10 +193,10 @@ impl Sites {
 impl Site {
     /// Returns whether there were any.
     fn take_inputs(&mut self, now: Time) -> bool {
-        let arrived = self.packets.partition_point(|(_, arrival)| *arrival <= now);
+        let arrived = self.packets.partition_point(|(.., arrival)| *arrival <= now);
         let has_inputs = arrived > 0 || !self.requests.is_empty();
-        for (packet, _) in self.packets.drain(..arrived) {
-            self.node.receive(None, &packet, now).unwrap();
+        for (from, packet, _) in self.packets.drain(..arrived) {
+            self.node.receive(from, &packet, now);
         }
         self.requests.drain(..).for_each(|request| self.node.request(request, now));
         has_inputs

@@ -6,8 +6,5 @@
 mod fixture;
 #[path = "../../core/node/lines.rs"]
 mod lines;
-#[path = "../../core/node/sender.rs"]
-mod sender;
-mod unreadable;
 mod with_driver;
 mod with_store;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use quorate::driver::{self, MemoryStore, Options};
 use quorate::durable::Image;
-use quorate::node::{WireAction, WireNode, WireOptions};
+use quorate::node::{StreamStep, WireAction, WireNode, WireOptions};
 use quorate::testing::conformance::{Observation, Probe};
 use quorate::time::Time;
 
@@ -25,7 +25,7 @@ fn a_wire_node_and_the_driver_exchange_messages() {
     their_options.listener = Some(theirs);
     their_options.peers.insert(ONE, own.local_addr().unwrap());
     let (handle, notices) = driver::start::<Probe, _>(their_options, (), 0, MemoryStore::new()).unwrap();
-    let on_streams = WireOptions::new(options(ONE).identity, 8 << 20, 7);
+    let on_streams = WireOptions::new(options(ONE).identity, 8 << 20);
     let mut node = WireNode::<Probe>::recover(on_streams, (), &Image::default(), 0).unwrap();
     own.set_nonblocking(true).unwrap();
 
@@ -43,8 +43,10 @@ fn a_wire_node_and_the_driver_exchange_messages() {
             socket.set_nonblocking(true).unwrap();
             let mut buffer = [0; 4096];
             let length = socket.read(&mut buffer).unwrap_or(0);
-            let reply = node.receive_stream(stream, &buffer[..length], now).unwrap();
-            let _ = socket.write_all(&reply.unwrap_or_default());
+            match node.receive_stream(stream, &buffer[..length], now) {
+                StreamStep::Reply(reply) => drop(socket.write_all(&reply)),
+                step => assert_eq!(step, StreamStep::Continue),
+            }
         }
         let mut outbound = TcpStream::connect(their_address).unwrap();
         while let Some(action) = node.poll(now) {

@@ -1,22 +1,22 @@
-//! Wire nodes whose stores `poll_with_store` serves, on real files and in virtual time.
+//! Wire nodes that run their jobs on real files, in virtual time.
 #![allow(clippy::disallowed_methods, reason = "the tests damage real files")]
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::time::Duration;
 
-use quorate::driver::{LoopAction, Store, StoreError, WalStore, poll_with_store};
-use quorate::durable::Record;
+use quorate::driver::{Store, StoreError, WalStore};
+use quorate::durable::{Record, RecoverError};
 use quorate::id::{LogId, NodeId, RequestId};
 use quorate::machine::{Effect, Release};
-use quorate::node::WireNode;
+use quorate::node::{WireAction, WireNode, WireStartError};
 use quorate::raft::{Cell, Entry};
 use quorate::replicated::{Notice, Operation, Replica, Request};
 use quorate::testing::conformance::{Observation, Probe};
 use quorate::time::Time;
 use tempfile::TempDir;
 
-use crate::fixture::{ONE, options};
+use crate::fixture::{ONE, TWO, options};
 use crate::lines::{Lines, NODES, compact_early, member};
 
 struct Host {
@@ -53,18 +53,19 @@ impl Group {
         let now = self.now;
         let mut packets = Vec::new();
         for (from, Host { node, store, .. }) in &mut self.hosts {
-            while let Some(action) = poll_with_store(node, store, || now).unwrap() {
+            while let Some(action) = node.poll(now) {
                 match action {
-                    LoopAction::Send { to, packet, .. } => packets.push((*from, to, packet)),
-                    LoopAction::Notify(Notice::Applied { .. }) => self.applied += 1,
-                    LoopAction::Notify(_) => {}
-                    LoopAction::Warn(warning) => self.warnings.push(warning),
+                    WireAction::Send { to, packet, .. } => packets.push((*from, to, packet)),
+                    WireAction::Notify(Notice::Applied { .. }) => self.applied += 1,
+                    WireAction::Notify(_) => {}
+                    WireAction::Store(job) => node.done(job.run(store).unwrap(), now),
+                    WireAction::Warn(warning) => self.warnings.push(warning.to_string()),
                 }
             }
         }
         for (from, to, packet) in packets {
             if self.cut_off != Some(from) && self.cut_off != Some(to) {
-                self.hosts.get_mut(&to).unwrap().node.receive(None, &packet, now).unwrap();
+                self.hosts.get_mut(&to).unwrap().node.receive(from, &packet, now);
             }
         }
     }
@@ -125,10 +126,26 @@ type ProbeStore = WalStore<u64, u64>;
 fn probe(directory: &TempDir) -> (WireNode<Probe>, ProbeStore) {
     let identity = options(ONE).identity;
     ProbeStore::create(directory.path(), identity, &[]).unwrap();
-    let mut store = ProbeStore::open(directory.path(), identity).unwrap();
+    let store = ProbeStore::open(directory.path(), identity).unwrap();
     let mut node = WireNode::recover(options(ONE), (), &store, 0).unwrap();
-    while poll_with_store(&mut node, &mut store, || Time::ZERO).unwrap().is_some() {}
+    while node.poll(Time::ZERO).is_some() {}
     (node, store)
+}
+
+/// The error of the node's next job, after which the node has nothing more to do.
+fn failure(node: &mut WireNode<Probe>, store: &mut ProbeStore) -> StoreError {
+    let Some(WireAction::Store(job)) = node.poll(Time::ZERO) else { panic!("no job") };
+    let error = job.run(store).unwrap_err();
+    assert!(node.poll(Time::ZERO).is_none());
+    error
+}
+
+#[test]
+fn a_node_refuses_the_open_store_of_another_node() {
+    let directory = TempDir::new().unwrap();
+    let (_, store) = probe(&directory);
+    let refusal = WireNode::<Probe>::recover(options(TWO), (), &store, 0).unwrap_err();
+    assert_eq!(refusal, WireStartError::Recover(RecoverError::Foreign { found: options(ONE).identity }));
 }
 
 #[test]
@@ -139,8 +156,7 @@ fn a_failed_write_releases_no_notice() {
     let after_a_gap = Effect::Persist(Record::append(LogId(0), 7, 70));
     let mark = Effect::Notify { notice: Observation::Mark(1), release: Release::AfterPersist };
     node.request(vec![after_a_gap, mark], Time::ZERO);
-    let polled = poll_with_store(&mut node, &mut store, || Time::ZERO);
-    assert!(matches!(polled, Err(StoreError::Apply { .. })));
+    assert!(matches!(failure(&mut node, &mut store), StoreError::Apply { .. }));
 }
 
 #[test]
@@ -152,6 +168,5 @@ fn damage_stops_a_machine_that_cannot_repair_it() {
     store.write(&[Record::append(log, 1, u64::MAX)]).unwrap();
     damage(&directory, &[0xff; 9]);
     node.request(vec![Effect::Load { log, from: 1, upto: 1 }], Time::ZERO);
-    let polled = poll_with_store(&mut node, &mut store, || Time::ZERO);
-    assert!(matches!(polled, Err(StoreError::Damaged { .. })));
+    assert!(matches!(failure(&mut node, &mut store), StoreError::Damaged { .. }));
 }

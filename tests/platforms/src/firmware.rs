@@ -52,9 +52,8 @@ where
     type Disk<M> = Image<<M as Machine>::Cell, <M as Machine>::Entry>;
     black_box::<fn(_, _, &Disk<M>, _) -> _>(WireNode::<M>::recover);
     black_box::<fn(_, _, _)>(WireNode::<M>::request);
-    black_box::<fn(_, _, _, _) -> _>(WireNode::<M>::receive);
-    black_box::<fn(_, _)>(WireNode::<M>::written);
-    black_box::<fn(_, _, _, _, _)>(WireNode::<M>::loaded);
+    black_box::<fn(_, _, _, _)>(WireNode::<M>::receive);
+    black_box::<fn(_, _, _)>(WireNode::<M>::done);
     black_box::<fn(_, _) -> _>(WireNode::<M>::poll);
 }
 

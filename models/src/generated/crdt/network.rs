@@ -103,7 +103,7 @@ impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
 
     pub(super) fn restart(&mut self, node: usize) {
         let peer = &mut self.peers[node];
-        AntiEntropy::<S>::renew(&mut peer.run);
+        AntiEntropy::<S>::seed_config(&mut peer.run, 0);
         peer.machine = AntiEntropy::recover(peer.run.clone(), &peer.disk, 0).unwrap();
         peer.ledger = LedgerOf::<AntiEntropy<S>>::new(peer.run.member.me);
         self.step(node, Input::Start);

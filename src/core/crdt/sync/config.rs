@@ -15,7 +15,8 @@ use crate::time::Delay;
 pub struct Incarnation {
     /// The node and its configuration.
     pub member: crate::config::Member<Config>,
-    /// Its epoch. Draw it at random from all 64-bit numbers, at every start.
+    /// Its epoch. A [node](crate::node) mixes its seed into it, so any value will do there. If you recover the machine yourself,
+    /// draw it at random from all 64-bit numbers, at every start.
     pub epoch: Epoch,
 }
 

@@ -259,12 +259,6 @@ where
         Ok(replica)
     }
 
-    /// Derives the next epoch by a step of a full-period linear congruential generator, which produces every
-    /// 64-bit value before it repeats one.
-    fn renew(incarnation: &mut Incarnation) {
-        incarnation.epoch.0 = incarnation.epoch.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-    }
-
     fn check_durable_state(&self, image: &Image<Cell<S>, Changes<S>>) -> Result<(), &'static str> {
         let epoch = Epoch(self.own.0.actor().epoch.0.wrapping_add(1));
         let member = self.config.member(self.me);

@@ -30,8 +30,9 @@ pub struct Config {
     pub cluster: ClusterId,
     /// The plans that can run. No two have the same name and version.
     pub plans: Vec<Plan>,
-    /// A random number, generated anew for each start. It is part of the idempotency keys of new sagas, so
-    /// that another store, or a restored copy of this one, issues different keys.
+    /// A part of the idempotency keys of new sagas, so that another store, or a restored copy of this one,
+    /// issues different keys. A [node](crate::node) mixes its seed into it, so any value will do there. If you
+    /// recover the engine yourself, generate a new random number for each start.
     pub nonce: u64,
     /// How long a saga and its key are retained after its end.
     pub retention: Duration,

@@ -3,7 +3,9 @@
 
 use alloc::vec::Vec;
 
-use super::{Address, Decoder, Expected, Frame, FrameError, HEADER_LEN, Kind, check_first, write_header};
+use super::{
+    Address, Decoder, Expected, Frame, FrameError, HEADER_LEN, Kind, NAME_PREFIX, check_first, write_header,
+};
 use crate::id::NodeId;
 use crate::machine::{Capabilities, Origin};
 
@@ -80,6 +82,15 @@ impl<'a> Frame<'a> {
 
     pub(crate) fn is_fragment(&self) -> bool {
         self.kind == Kind::Fragment
+    }
+
+    /// The bytes of the sender's address, if this frame announces it.
+    pub(crate) fn introduced_address(&self) -> Option<&'a [u8]> {
+        match self.kind {
+            Kind::Introduction => Some(self.body),
+            Kind::KeepAlive => self.body.strip_prefix(NAME_PREFIX),
+            Kind::Message | Kind::Fragment => None,
+        }
     }
 
     /// The body as a fragment; `None` if it is too short.

@@ -18,20 +18,20 @@ use super::{Core, GroupError};
 use crate::driver::adapter::reply::Promise;
 use crate::driver::event_loop::disk::{EntryName, Job, Scrubber};
 use crate::driver::event_loop::error::NodeError;
-use crate::driver::event_loop::inbox::{Calls, Loaded, Stop};
+use crate::driver::event_loop::inbox::{Calls, Stop};
 use crate::driver::runtime::{ClockHold, Stopwatch, catch_unwind, lock};
 use crate::driver::store::wal_store::{GroupBatch, GroupState, GroupStore, Refusal};
 use crate::driver::store::{StoreError, gauge};
-use crate::durable::Record;
-use crate::id::{GroupId, LogId};
+use crate::id::GroupId;
 use crate::internal::replicated::WriterCount;
+use crate::node::{DiskSpace, LoadJob, WriteJob};
 use crate::raft::{Cell, Entry};
 use crate::replicated::Operation;
 
 /// We stop adding orders to a frame once this many bytes have been gathered or read.
 const FRAME_BYTES: usize = 4 << 20;
 
-type Records = Vec<Record<Cell, Entry<Operation>>>;
+type GroupWrite = WriteJob<Cell, Entry<Operation>>;
 
 pub(super) enum Order {
     Job(GroupId, Job<Cell, Entry<Operation>>),
@@ -66,8 +66,8 @@ impl<T> Drop for Caller<T> {
 
 /// Who waits for a batch.
 enum Waiter {
-    /// A running group, with the buffer of its records, which we return to it for reuse.
-    Group(Running, Records),
+    /// A running group, with the job that we finish once the batch is durable.
+    Group(Running, GroupWrite),
     Caller(Caller<()>),
 }
 
@@ -175,12 +175,10 @@ impl DiskThread {
             && let Some(order) = queue.pop_front()
         {
             match order {
-                Order::Job(group, Job::Write(records)) => bytes += self.gather(group, records),
+                Order::Job(group, Job::Write(job)) => bytes += self.gather(group, job),
                 // We read immediately, ahead of the frame that we are gathering. That is safe, because a
-                // group's ledger releases a load only while none of its batches is being written.
-                Order::Job(group, Job::Load { log, from, upto }) => {
-                    bytes += self.load(group, log, from, upto);
-                }
+                // group has only one job out, so none of its batches is in that frame.
+                Order::Job(group, Job::Load(job)) => bytes += self.load(group, job),
                 Order::Job(group, Job::PrepareStop(ticket)) => self.scrubber.delay_stop(Some(group), ticket),
                 Order::Change(batch, reply) => {
                     self.batches.push(batch);
@@ -221,29 +219,30 @@ impl DiskThread {
     }
 
     /// Adds the records of a group to the frame, and returns their bytes.
-    fn gather(&mut self, group: GroupId, records: Records) -> usize {
+    fn gather(&mut self, group: GroupId, job: GroupWrite) -> usize {
         let Some(running) = self.core.groups.get(group) else { return 0 };
-        let batch = GroupBatch::write(group, &records).map_err(|error| fail(&running, error.into()));
+        let batch = GroupBatch::write(group, job.records()).map_err(|error| fail(&running, error.into()));
         let Ok(batch) = batch else { return 0 };
         if let Some(sharers) = self.writer_count.on_batch(group) {
             running.share.sharers.store(sharers, Ordering::Relaxed);
         }
         let bytes = batch.bytes();
         self.batches.push(batch);
-        self.waiters.push(Waiter::Group(running, records));
+        self.waiters.push(Waiter::Group(running, job));
         bytes
     }
 
     /// Reads entries for a group. Returns a fixed cost in bytes, which counts towards `FRAME_BYTES` so that
     /// many reads cannot delay a frame for long.
-    fn load(&mut self, group: GroupId, log: LogId, from: u64, upto: u64) -> usize {
+    fn load(&mut self, group: GroupId, job: LoadJob) -> usize {
         let running = self.core.groups.get(group).filter(|_| self.store.state(group) == GroupState::Live);
         let Some(running) = running else { return 0 };
         let max_bytes = self.core.limits.load_bytes;
         let store = HostStore { store: &mut self.store, groups: &self.core.groups };
-        let first = EntryName { group: Some(group), log, index: from };
+        let (from, upto) = job.range().into_inner();
+        let first = EntryName { group: Some(group), log: job.log(), index: from };
         match self.scrubber.load(&store, first, |entries| store.load(first, upto, max_bytes, entries)) {
-            Ok(entries) => running.port.inbox.push_loaded(Loaded { log, from, entries }),
+            Ok(entries) => running.port.inbox.push_loaded(job.finish(entries)),
             Err(error) => fail(&running, error),
         }
         self.core.network.counters.loads.increment();
@@ -272,14 +271,14 @@ impl DiskThread {
             let refusal =
                 refusals.iter().position(|(refused, _)| *refused == at).map(|it| refusals.swap_remove(it).1);
             match (waiter, refusal) {
-                (Waiter::Group(running, mut records), None) => {
-                    network.counters.records.add(records.len());
-                    records.clear();
+                (Waiter::Group(running, job), None) => {
+                    network.counters.records.add(job.records().len());
                     // Update the disk space before we report the write as done, so that the group knows it
                     // before it writes more.
                     running.measure(&self.store, group, self.free);
                     budget.grant(group, &running, self.writer_count.writers());
-                    running.port.inbox.push_written(records, &mut calls);
+                    let done = job.finish(Ok::<_, StoreError>(DiskSpace::UNKNOWN))?;
+                    running.port.inbox.push_written(done, &mut calls);
                 }
                 (Waiter::Group(running, _), Some(Refusal::Invalid(error))) => fail(&running, error),
                 // The store refused the batch because the group was removed. The removal has already stopped

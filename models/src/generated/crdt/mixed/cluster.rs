@@ -11,6 +11,7 @@ use quorate::crdt::{Document, Refusal};
 use quorate::durable::{Image, Record, Recover};
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::ledger::PendingEffect;
+use quorate::machine::Machine;
 
 use super::super::board::{Boards, add};
 use super::super::{ID, Network, received};
@@ -374,7 +375,7 @@ impl Cluster {
         }
         let peer = &self.network.peers[node];
         let mut run = peer.run.clone();
-        AntiEntropy::<Store>::renew(&mut run);
+        AntiEntropy::<Store>::seed_config(&mut run, 0);
         match draw(3) {
             0 => run.epoch = peer.run.epoch,
             1 => run.member.me = NodeId(((node + 1) % self.applications.len()) as u64),
