@@ -262,8 +262,8 @@ mod manual {
     #[doc = include_str!("../docs/learn/how-it-works.md")]
     mod how_it_works {}
 
-    #[cfg(all(feature = "commit", feature = "crdt", feature = "resilience", feature = "saga"))]
-    #[cfg(all(feature = "raft", feature = "wire"))]
+    #[cfg(all(feature = "commit", feature = "crdt", feature = "raft", feature = "saga"))]
+    #[cfg(all(feature = "driver", feature = "testing"))]
     #[doc = include_str!("../docs/embed/event-loop.md")]
     mod event_loop {}
 

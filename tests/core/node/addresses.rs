@@ -136,7 +136,12 @@ impl Town {
     }
 
     fn lead_from(&mut self, to: NodeId) {
-        self.ask_leader(Request::TransferLeadership { id: RequestId(1), to });
+        // One lost packet fails a transfer.
+        for _ in 0..3 {
+            if self.leader() != to {
+                self.ask_leader(Request::TransferLeadership { id: RequestId(1), to });
+            }
+        }
         assert_eq!(self.leader(), to);
     }
 
