@@ -10,7 +10,7 @@ use quorate::replicated::{Cause, Error};
 use quorate::testing::simulation::{DatabaseFiles, Fault, Sim, SimNode, SimNodes};
 
 use super::fixture::{HOME, Node, SECOND, cluster, enrol, tuned_cluster};
-use super::table::{Options, Table, Trouble};
+use super::table::{MISANSWERED, Options, Table, Trouble};
 
 /// The log of the [`cluster`] is shorter than this many writes.
 const WRITES: usize = 24;
@@ -90,7 +90,7 @@ fn without_a_digest_a_wrong_response_stops_its_replica() {
 
         sim.tolerate_node_errors();
         options.set(Some(Trouble::WrongResponse));
-        write(&nodes, 1).await;
+        nodes.retry(async |Node(service)| service.write(MISANSWERED).await).await;
         sim.sleep(4 * SECOND).await;
         let Ok([wrong]) = <[_; 1]>::try_from(diverged().await) else {
             panic!("not exactly one has diverged")
@@ -115,9 +115,10 @@ fn without_a_digest_a_wrong_response_is_found_while_catching_up() {
         let [leader, other, late] = elected(&nodes).await;
         sim.sleep(4 * SECOND).await;
         sim.inject(Fault::Isolate(late.host()));
-        // Each write is in a comparison of its own, and only the first one goes wrong at the late node.
-        for _ in 0..3 {
-            leader.call(async |Node(service)| service.write(1).await).await.unwrap().unwrap();
+        // Each write is in a comparison of its own. Only the second one goes wrong at the late node, which
+        // applies it immediately after the first comparison.
+        for command in [1, MISANSWERED, 1] {
+            leader.call(async move |Node(service)| service.write(command).await).await.unwrap().unwrap();
             sim.sleep(2 * SECOND).await;
         }
         options.set(Some(Trouble::WrongResponse));

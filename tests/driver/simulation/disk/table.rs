@@ -73,9 +73,12 @@ pub enum Trouble {
     SyncFails,
     /// The databases have no digest.
     NoDigest,
-    /// As `NoDigest`, and the next batch with a command, at any one node, returns wrong responses.
+    /// As `NoDigest`, and the next batch with the command [`MISANSWERED`], at any one node, returns wrong responses.
     WrongResponse,
 }
+
+/// The command that [`Trouble::WrongResponse`] affects.
+pub const MISANSWERED: u64 = 2;
 
 impl Options {
     pub fn new(files: DatabaseFiles) -> Self {
@@ -181,7 +184,8 @@ impl DiskStateMachine for Table {
         data.append(Segment { rows, stamp: Some(batch.stamp) });
         self.reader.options.files.write(&self.directory.join(TAIL), &self.encode_tail(data.clone()))?;
         *self.reader.data.lock().unwrap() = data;
-        if !batch.commands.is_empty() && self.reader.options.has(Trouble::WrongResponse) {
+        let is_affected = batch.commands.iter().any(|(_, value)| *value == MISANSWERED);
+        if is_affected && self.reader.options.has(Trouble::WrongResponse) {
             self.reader.options.set(Some(Trouble::NoDigest));
             return Ok(vec![Index(0); batch.commands.len()]);
         }
