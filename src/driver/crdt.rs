@@ -142,6 +142,9 @@ impl<S: Syncable> SyncedCrdt<S> {
     /// Removes and returns a state from before changes [may have been lost](Update::Lost), the oldest first. Compare it with the present
     /// state, and make only the missing changes again: there may be none. Until it is taken, such a state stays in the store,
     /// across restarts. If the node crashes just after this call, it may offer the state once more.
+    ///
+    /// The store holds up to 32 such states. A replica that would need another one stops exchanging changes, and prints a
+    /// warning, until you take one.
     #[must_use]
     pub fn take_lost(&self) -> Option<Crdt<S>> {
         let (number, state) = lock(&self.0.hub.lost).pop_front()?;

@@ -27,6 +27,10 @@ macro_rules! counter {
         impl DotStore for $name {
             type Op = $number;
 
+            fn has_counter() -> bool {
+                true
+            }
+
             #[inline]
             fn apply(&mut self, by: $number, change: &mut Change<'_>) -> Result<Self, Refusal> {
                 if by == 0 {
@@ -152,6 +156,10 @@ impl BoundedCounter {
 
 impl DotStore for BoundedCounter {
     type Op = BoundedOp;
+
+    fn has_counter() -> bool {
+        true
+    }
 
     fn apply(&mut self, op: BoundedOp, change: &mut Change<'_>) -> Result<Self, Refusal> {
         let (by, is_free) = match op {

@@ -5,6 +5,10 @@
 //! and an event without its entry tells other replicas that the entry was removed. So fields have an
 //! [encoding](coding) that reveals their structure, and a replica keeps and joins unknown fields as [opaque]
 //! stores.
+//!
+//! A *misfit* is a known field whose bytes do not decode, because they were written with another type. A
+//! format may discard the reason of an error, and with it the name of the field. So a record keeps a misfit
+//! among its unknown fields, and the enclosing state or delta reports it (see `serial.rs`).
 
 mod coding;
 mod opaque;
@@ -19,7 +23,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 
 use super::kernel::Part;
 use super::packing::Form;
-use super::shape::{DOCUMENT, is_walk};
+use super::shape::{DOCUMENT, Misfit, is_walk};
 use super::store::Derived;
 use super::{Change, Collector, DotStore, Join, Keys, Plain, Refusal};
 use crate::clock::{CausalContext, Dot};
@@ -120,12 +124,27 @@ impl<T> Document<T> {
     }
 }
 
+impl<T: Fields> Document<T> {
+    /// The name of a field that we know, but could not decode.
+    fn misfit(&self) -> Option<&'static str> {
+        if self.unknown.0.is_empty() {
+            return None;
+        }
+        let mut names = T::COLUMNS.iter().map(|column| column.name());
+        names.find(|name| self.unknown.0.contains_key(name.as_bytes()))
+    }
+}
+
 impl<T: Fields> DotStore for Document<T> {
     type Op = T::Op;
 
     /// Always true, because even a struct without lists may hold a list as an unknown field from another
     /// release.
     const HAS_LISTS: bool = true;
+
+    fn has_counter() -> bool {
+        T::COLUMNS.iter().any(|column| column.has_counter())
+    }
 
     fn is_empty(&self) -> bool {
         T::COLUMNS.iter().all(|column| column.is_empty(self)) && self.unknown.0.is_empty()
@@ -163,6 +182,9 @@ impl<T: Fields> DotStore for Document<T> {
     fn dots(&self, dots: &mut Vec<Dot>) {
         T::COLUMNS.iter().for_each(|column| column.dots(self, dots));
         self.unknown.dots(dots);
+        // Every decoded state and delta is checked for entries without an event, and no event has the number 0.
+        // So this dot makes a misfit fail that check, without a further pass over the stores that have none.
+        dots.extend(self.misfit().map(|_| Dot::default()));
     }
 
     fn collect(&mut self, collector: Collector<'_>, change: &mut Change<'_>) -> Option<Self> {
@@ -220,10 +242,14 @@ impl<T: Fields> Coded for Document<T> {
     fn read(reader: &mut Reader<'_>) -> Coding<Self> {
         let mut document = Self::default();
         reader.children(Tag::Field, |name, reader| {
-            match T::COLUMNS.iter().find(|column| column.name().as_bytes() == name) {
-                Some(column) => column.read(&mut document.known, reader),
-                None => document.unknown.read_field(name, reader),
+            if let Some(column) = T::COLUMNS.iter().find(|column| column.name().as_bytes() == name) {
+                let start = reader.clone();
+                if column.read(&mut document.known, reader).is_ok() {
+                    return Ok(());
+                }
+                *reader = start;
             }
+            document.unknown.read_field(name, reader)
         })?;
         Ok(document)
     }
@@ -236,6 +262,9 @@ impl<T: Fields> Serialize for Document<T> {
         if is_walk::<Sink>() {
             let mut fields = sink.serialize_struct(DOCUMENT, T::COLUMNS.len())?;
             self.known.serialize_stores(&mut fields)?;
+            if let Some(name) = self.misfit() {
+                fields.serialize_field(name, &Misfit)?;
+            }
             return fields.end();
         }
         let plain = coding::encode(self).map_err(ser::Error::custom)?;
@@ -255,6 +284,7 @@ impl<'de, T: Fields> Deserialize<'de> for Document<T> {
 #[doc(hidden)]
 pub trait Column<T> {
     fn name(&self) -> &'static str;
+    fn has_counter(&self) -> bool;
     fn is_empty(&self, record: &T) -> bool;
     fn is_vacant(&self, record: &T) -> bool;
     fn clear(&self, record: &mut T, delta: &mut T, change: &mut Change<'_>);
@@ -286,6 +316,10 @@ pub struct Accessor<T, S> {
 impl<T, S: DotStore + Coded> Column<T> for Accessor<T, S> {
     fn name(&self) -> &'static str {
         self.name
+    }
+
+    fn has_counter(&self) -> bool {
+        S::has_counter()
     }
 
     fn is_empty(&self, record: &T) -> bool {

@@ -33,6 +33,13 @@ pub trait DotStore: Clone + Default + PartialEq {
     /// short [patches](Crdt::patch). Either value is safe.
     const HAS_LISTS: bool = false;
 
+    /// Whether the type has a counter outside a [`RecordMap`](super::RecordMap). An [`LwwMap`](super::LwwMap) removes no value of such
+    /// a type. A type that contains other stores should pass this call on.
+    #[must_use]
+    fn has_counter() -> bool {
+        false
+    }
+
     /// Whether there is no entry. A map drops such values.
     fn is_empty(&self) -> bool;
 

@@ -19,7 +19,8 @@ use crate::clock::{CausalContext, Dot};
 pub enum MapOp<K, O> {
     /// Changes the value of a key. A missing key begins with an empty value.
     Update(K, O),
-    /// Removes a key with its value. [Refused](Refusal::RemovesCounter) if the value has a count.
+    /// Removes a key with its value. [Refused](Refusal::RemovesCounter) if the value has a count, and by an [`LwwMap`] also if
+    /// it could get one.
     Remove(K),
 }
 
@@ -97,6 +98,10 @@ impl<K: Ord + Clone, S: DotStore> DotStore for OrMap<K, S> {
     type Op = MapOp<K, S::Op>;
 
     const HAS_LISTS: bool = S::HAS_LISTS;
+
+    fn has_counter() -> bool {
+        S::has_counter()
+    }
 
     fn apply(&mut self, op: Self::Op, change: &mut Change<'_>) -> Result<Self, Refusal> {
         change.is_in_map = true;
@@ -214,6 +219,8 @@ dot_store! {
     ///
     /// For a map that replaces whole values, use `LwwMap<K, LwwRegister<V>>`. A removed key leaves a tombstone, until that is
     /// [collected](super::Crdt::collect).
+    ///
+    /// If the values contain a counter, every removal is [refused](Refusal::RemovesCounter). Use a [`RecordMap`](super::RecordMap) for those.
     pub LwwMap<K: Ord + Clone, S>(DotMap<K, Slot<S>>)
 }
 
@@ -224,10 +231,18 @@ impl<K: Ord + Clone, S: DotStore> DotStore for LwwMap<K, S> {
 
     const HAS_LISTS: bool = S::HAS_LISTS;
 
+    fn has_counter() -> bool {
+        S::has_counter()
+    }
+
     fn apply(&mut self, op: Self::Op, change: &mut Change<'_>) -> Result<Self, Refusal> {
         change.is_in_map = true;
         let (key, op) = match op {
             MapOp::Update(key, op) => (key, Some(op)),
+            // This removal can win against a count that it has not seen. The next update then clears that count
+            // (see `Slot::apply`), and a concurrent increment would bring it back. So it is not enough that the
+            // value has no count now.
+            MapOp::Remove(_) if S::has_counter() => return Err(Refusal::RemovesCounter),
             MapOp::Remove(key) => {
                 check_removal(self.0.values.get(&key).map(|slot| &slot.value))?;
                 (key, None)

@@ -31,8 +31,9 @@ pub enum Refusal {
     UnknownNeighbour,
     /// The [`RecordMap`](super::RecordMap) lacks the key of an update: it is removed, or was never inserted.
     UnknownKey,
-    /// The value to remove from an [`OrMap`](super::OrMap) or an [`LwwMap`](super::LwwMap) has a count. A concurrent increment would
-    /// bring the count back, because it carries its author's total. A [`RecordMap`](super::RecordMap) removes counters for good.
+    /// The value to remove from an [`OrMap`](super::OrMap) has a count. A concurrent increment would bring the count back, because it
+    /// carries its author's total. An [`LwwMap`](super::LwwMap) refuses even while the counter is empty, because its removal also
+    /// hides concurrent counts. A [`RecordMap`](super::RecordMap) removes counters for good.
     ///
     /// A count in a field that this program's `Document` lacks does not prevent a removal.
     RemovesCounter,

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 
 use super::kernel::{History, Part};
 use super::packing::Form;
-use super::shape::Shape;
+use super::shape::{Shape, misfit};
 use super::store::Derived;
 use super::{Crdt, DotStore};
 use crate::clock::CausalContext;
@@ -107,9 +107,8 @@ impl<S: DotStore + Serialize + DeserializeOwned> Crdt<S> {
     /// as `load` does with the feature `std`.
     ///
     /// # Errors
-    /// [`DecodeError`], if the bytes are damaged or do not fit the type. Their checksum is checked first, so
-    /// [`Malformed`](DecodeError::Malformed) means that they were saved with another type. If that type decodes them, but to other
-    /// values, the error is [`ChangedType`](DecodeError::ChangedType).
+    /// [`DecodeError`], if the bytes are damaged or do not fit the type. If they were saved with another type,
+    /// the error is [`ChangedType`](DecodeError::ChangedType).
     pub fn from_saved(bytes: &[u8]) -> Result<Self, DecodeError> {
         let ((steps, shape), bytes): ((SavedSteps, Shape), _) = match bytes {
             [SHAPE_VERSION, rest @ ..] => take_header(wire::without_checksum(rest, PLACE)?)?,
@@ -121,7 +120,12 @@ impl<S: DotStore + Serialize + DeserializeOwned> Crdt<S> {
         };
         // Deserialising a state verifies that its entries are sorted and valid, so we can skip the usual
         // check of encoding it again and comparing the bytes.
-        let mut state: Self = wire::Encoding::decode(bytes)?;
+        let mut state: Self = wire::Encoding::decode(bytes).map_err(|_| {
+            // The checksum is right, so the type has changed. The store comes first, and decodes by itself if
+            // the difference is in a field of a `Document`.
+            let field = take_header::<S>(bytes).ok().and_then(|(store, _)| misfit(&store));
+            DecodeError::ChangedType { field: field.unwrap_or_default() }
+        })?;
         let check = shape.check(&state.store).map_err(|_| DecodeError::Malformed)?;
         state.foreign.0 = check.into_foreign().map_err(|field| DecodeError::ChangedType { field })?;
         state.unpack();
@@ -132,7 +136,7 @@ impl<S: DotStore + Serialize + DeserializeOwned> Crdt<S> {
     }
 }
 
-/// Decodes what precedes the state in `bytes`, and returns it with the remaining bytes.
+/// Decodes the first value in `bytes`, and returns it with the remaining bytes.
 fn take_header<H: DeserializeOwned>(bytes: &[u8]) -> Result<(H, &[u8]), DecodeError> {
     let body = bytes.strip_prefix(&[wire::VERSION]).ok_or(DecodeError::Malformed)?;
     postcard::take_from_bytes(body).map_err(|_| DecodeError::Malformed)

@@ -9,16 +9,17 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use serde::de::{Deserialize, Deserializer, Error};
-use serde::ser::{self, Serialize, SerializeSeq, SerializeStruct, Serializer};
+use serde::ser::{self, Serialize, SerializeSeq, SerializeStruct, SerializeTuple, Serializer};
 use smallvec::SmallVec;
 
 use super::bits::Bits;
 use super::kernel::{History, Part};
-use super::shape::{Check, Shape, is_walk};
+use super::shape::{Check, Shape, is_walk, misfit};
 use super::store::{Derived, DotMap, Entries};
 use super::table::{dots_at, locate};
 use super::{Crdt, Delta, DotStore};
 use crate::clock::{Dot, DotRange};
+use crate::durable::RecoverError;
 use crate::serial::deserialize_checked;
 use forms::Shaped;
 
@@ -127,6 +128,13 @@ impl History {
                 Some(Cow::Owned(foreign.extended_by(store).map_err(ser::Error::custom)?))
             }
             Some(Check::Read { written, .. }) => Some(Cow::Borrowed(written)),
+            // Something was joined to the empty store, so the bytes no longer describe it.
+            Some(Check::Undecodable { .. }) if self.count_runs() > 0 => None,
+            Some(Check::Undecodable { bytes, .. }) => {
+                let mut tuple = sink.serialize_tuple(bytes.len())?;
+                bytes.iter().try_for_each(|byte| tuple.serialize_element(byte))?;
+                return tuple.end();
+            }
         };
         let mut fields = sink.serialize_struct(name, 2)?;
         fields.serialize_field("store", store)?;
@@ -144,6 +152,25 @@ impl Shaped<History, Shape> {
     }
 }
 
+impl History {
+    /// Handles a decoded `store` that has failed its checks because of `problem`. If the cause is a field that
+    /// did not decode, and the store came with a shape, returns the history for an empty store in its place.
+    /// Anti-entropy then reports the field, as it does for a misread one.
+    #[cold]
+    #[cfg_attr(not(feature = "derive"), allow(clippy::unused_self, reason = "only a `Document` has fields"))]
+    fn of_invalid<E: Error>(&self, store: &impl Serialize, problem: &'static str) -> Result<Self, E> {
+        let field = misfit(store).ok_or_else(|| E::custom(problem))?;
+        #[cfg(feature = "derive")]
+        if let Some(Check::Read { written, .. }) = self.check.0.as_deref() {
+            let history = Shaped { history: self, shape: Some(Cow::Borrowed(written)) };
+            let bytes = postcard::to_vec(&(store, history)).map_err(E::custom)?;
+            let check = Derived(Some(Box::new(Check::Undecodable { field, bytes })));
+            return Ok(Self { check, ..Self::default() });
+        }
+        Err(E::custom(RecoverError::ChangedType(field)))
+    }
+}
+
 impl<'de, S: Deserialize<'de> + Serialize + DotStore> Deserialize<'de> for Delta<S> {
     fn deserialize<Source: Deserializer<'de>>(source: Source) -> Result<Self, Source::Error> {
         #[derive(serde::Deserialize)]
@@ -154,7 +181,9 @@ impl<'de, S: Deserialize<'de> + Serialize + DotStore> Deserialize<'de> for Delta
         }
         let Unchecked { store, history } = Unchecked::deserialize(source)?;
         let history = history.checked(&store)?;
-        history.check_store(&store).map_err(Source::Error::custom)?;
+        if let Err(problem) = history.check_store(&store) {
+            return Ok(Self { store: S::default(), history: history.of_invalid(&store, problem)? });
+        }
         Ok(Self { store, history })
     }
 }
@@ -171,7 +200,12 @@ impl<'de, S: Deserialize<'de> + Serialize + DotStore> Deserialize<'de> for Crdt<
         let history = history.checked(&store)?;
         let mut state = Self::of(store, history);
         state.take_lineage();
-        state.check().map_err(Source::Error::custom)?;
+        if let Err(problem) = state.check() {
+            return Ok(Self::of(
+                S::default(),
+                state.history_with_lineage().of_invalid(&state.store, problem)?,
+            ));
+        }
         // Setting the form visits every key without changing any entry. That makes each map recompute which
         // of its values to hide from readers, which is not serialised (see `Tenant`).
         state.set_form(state.history.form.0);

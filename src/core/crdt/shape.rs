@@ -26,9 +26,9 @@ use alloc::vec::Vec;
 use super::DotStore;
 use super::kernel::{History, Part};
 #[cfg(feature = "derive")]
-pub(super) use walk::DOCUMENT;
+pub(super) use walk::{DOCUMENT, Misfit};
 #[cfg(feature = "serde")]
-pub(super) use walk::is_walk;
+pub(super) use walk::{is_walk, misfit};
 
 /// Stands for any hash. A hand-written `Serialize` can give the values of one type different forms.
 const VARIES: Hash = [0; 4];
@@ -73,6 +73,11 @@ pub(super) enum Check {
     Pending(Shape),
     /// The store was decoded, and came with the shape `written`.
     Read { written: Shape, fit: Fit },
+    /// The store came with a shape, but this `field` of a `Document` did not decode. So the store and the
+    /// history are left empty. `bytes` has both in postcard, because a decoder compares its input with the
+    /// encoding of the result.
+    #[cfg_attr(not(feature = "derive"), allow(dead_code, reason = "only a `Document` has fields"))]
+    Undecodable { field: &'static str, bytes: Vec<u8> },
 }
 
 /// How the shape of a decoded store compares with the one that was written.
@@ -183,7 +188,7 @@ impl Check {
         match self {
             Self::Pending(foreign) | Self::Read { written: foreign, fit: Fit::Partial } => Ok(foreign),
             Self::Read { fit: Fit::Whole, .. } => Ok(Shape::default()),
-            Self::Read { fit: Fit::Misread(field), .. } => Err(field),
+            Self::Read { fit: Fit::Misread(field), .. } | Self::Undecodable { field, .. } => Err(field),
         }
     }
 }

@@ -126,7 +126,7 @@
 //! - A crash came between the pruning and the record, which is written just after it.
 //!
 //! The reported state stays in the store until the application [dismisses](Request::Dismiss) it. While 32 such states wait, a replica
-//! adopts no pruning that would add another, and so falls behind.
+//! adopts no pruning that would add another, and so falls behind. It reports that with [`Notice::Stalled`].
 //!
 //! Sources: Almeida et al., "Delta state replicated data types" (2018), for delta intervals. Demers et al., "Epidemic algorithms for
 //! replicated database maintenance" (1987), for anti-entropy. Baquero et al., "Pure operation-based replicated data types" (2017),

@@ -2,6 +2,7 @@
 //! caller, or to the subscribers.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::mem::replace;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use super::subscription::{Feed, Subscriber, Subscription};
@@ -125,6 +126,8 @@ pub(super) struct Router<S: Syncable> {
     /// The greatest number of such a state that the hub has had. Those from before the start are in the hub
     /// from the beginning, and may have been taken by the time that their notices arrive.
     last_lost: u64,
+    /// Whether we have warned of `Notice::Stalled` since the machine last kept a lost state.
+    is_stalled: bool,
     /// The peers whose rejected messages we have already warned about, so that we warn only once for each.
     rejected: BTreeSet<NodeId>,
     /// Likewise for the peers that we have reported as running in two processes.
@@ -137,7 +140,7 @@ impl<S: Syncable> Router<S> {
     pub(super) fn new(hub: Arc<Hub<S>>) -> Self {
         let last_lost = lock(&hub.lost).back().map_or(0, |(number, _)| *number);
         let (rejected, duplicates, mistyped) = Default::default();
-        Self { hub, outdated: None, last_lost, rejected, duplicates, mistyped }
+        Self { hub, outdated: None, last_lost, is_stalled: false, rejected, duplicates, mistyped }
     }
 
     fn report_loss(&mut self) {
@@ -166,6 +169,14 @@ impl<S: Syncable> Application<AntiEntropy<S>> for Router<S> {
                 if number > self.last_lost {
                     self.last_lost = number;
                     self.outdated = Some((number, state));
+                    self.is_stalled = false;
+                }
+            }
+            Notice::Stalled => {
+                if !replace(&mut self.is_stalled, true) {
+                    warn(
+                        "this replica is falling behind, because it has no room for another lost state: call `SyncedCrdt::take_lost`",
+                    );
                 }
             }
             Notice::ChangedType { from, field } => {

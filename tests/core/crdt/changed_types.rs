@@ -7,8 +7,8 @@ use std::fmt::Debug;
 use quorate::clock::Epoch;
 use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Message, Notice, STATE};
 use quorate::crdt::{
-    AddWinsSet, Crdt, Document, DotStore, Fields, GCounter, List, ListOp, LwwRegister, MapOp, MaxRegister,
-    MinRegister, OrMap, PnCounter, RecordMap, RecordMapOp, Refusal, Replica, SetOp,
+    AddWinsSet, Crdt, Delta, Document, DotStore, Fields, GCounter, List, ListOp, LwwRegister, MapOp,
+    MaxRegister, MinRegister, OrMap, PnCounter, RecordMap, RecordMapOp, Refusal, Replica, SetOp,
 };
 use quorate::durable::{Image, Record, Recover, RecoverError};
 use quorate::id::NodeId;
@@ -66,6 +66,10 @@ macro_rules! record {
 record!(Post { likes: GCounter, title: LwwRegister<String> });
 record!(SignedPost { title: LwwRegister<String>, likes: PnCounter });
 record!(BarePost { title: LwwRegister<String> });
+record!(NumberedPost { likes: GCounter, title: LwwRegister<u8> });
+record!(TaggedPost { likes: AddWinsSet<u8>, title: LwwRegister<String> });
+record!(Blog { posts: OrMap<u8, Document<Post>> });
+record!(NumberedBlog { posts: OrMap<u8, Document<NumberedPost>> });
 record!(Log { states: List<Appended> });
 record!(OlderLog { states: List<State> });
 
@@ -139,6 +143,32 @@ fn the_error_names_the_field_of_a_record() {
         misread::<RecordMap<u8, Document<Post>>, RecordMap<u8, Document<SignedPost>>>(&[insertion]),
         Some("likes")
     );
+}
+
+#[test]
+fn the_error_names_a_field_whose_bytes_do_not_decode() {
+    let post = [PostOp::Likes(101), PostOp::Title("a".into())];
+    assert_eq!(misread::<Document<Post>, Document<TaggedPost>>(&post[..1]), Some("likes"));
+    assert_eq!(misread::<Document<Post>, Document<NumberedPost>>(&post[1..]), Some("title"));
+    let blog = [BlogOp::Posts(MapOp::Update(1, PostOp::Title("a".into())))];
+    assert_eq!(misread::<Document<Blog>, Document<NumberedBlog>>(&blog), Some("title"));
+
+    let saved = written::<LwwRegister<String>>(&["a".into()]).save().unwrap();
+    assert_eq!(Crdt::<LwwRegister<u8>>::from_saved(&saved), Err(DecodeError::ChangedType { field: "" }));
+}
+
+#[test]
+fn a_field_that_does_not_decode_is_an_error_without_a_check() {
+    type New = Document<NumberedPost>;
+    let mut state = Crdt::<Document<Post>>::default();
+    let delta = state.apply(&mut Replica::new(NodeId(1), Epoch(1)), PostOp::Title("a".into())).unwrap();
+    assert_eq!(wire::decode::<Delta<New>>(&encoded(&delta)), Err(DecodeError::Malformed));
+    assert_eq!(wire::decode::<Crdt<New>>(&encoded(&state)), Err(DecodeError::Malformed));
+    let json = serde_json::to_string(&delta).unwrap();
+    let error = serde_json::from_str::<Delta<New>>(&json).unwrap_err().to_string();
+    assert!(error.contains("the field `title`"), "{error}");
+    let unpacked = Crdt::<New>::from_saved(&state.save_unpacked().unwrap());
+    assert_eq!(unpacked, Err(DecodeError::ChangedType { field: "title" }));
 }
 
 #[test]

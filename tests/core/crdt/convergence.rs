@@ -9,6 +9,7 @@ use quorate::crdt::{
 use quorate::id::NodeId;
 
 use crate::history::{Events, History};
+use crate::removable::Removable;
 
 /// Operations on two keys or elements.
 pub fn set_ops() -> impl Strategy<Value = SetOp<u8>> + Clone {
@@ -85,7 +86,7 @@ proptest! {
         converges::<OrMap<u8, MvRegister<u64>>>(steps.clone());
         converges::<OrMap<u8, LwwRegister<u64>>>(steps.clone());
         converges::<OrMap<u8, GCounter>>(steps.clone());
-        converges::<LwwMap<u8, GCounter>>(steps);
+        converges::<LwwMap<u8, Removable<GCounter>>>(steps);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! A replica that adopts a pruning reports the changes that are lost, and no others.
 
-use quorate::crdt::sync::{Notice, Request};
-use quorate::crdt::{DotStore, GCounter, List, ListOp};
+use quorate::crdt::sync::{Cell, Notice, Request};
+use quorate::crdt::{Crdt, DotStore, GCounter, List, ListOp};
 use quorate::durable::{Image, Record};
 use quorate::id::{CellId, NodeId};
 use quorate::machine::Input;
@@ -166,6 +166,28 @@ fn a_lost_state_is_reported_until_it_is_dismissed() {
     assert_eq!(reported_after_restart(&mut network), [1]);
     network.step(ABSENT, Input::Request(Request::Dismiss { id: ID, number: 1 }));
     assert!(reported_after_restart(&mut network).is_empty());
+}
+
+#[test]
+fn a_replica_with_32_lost_states_reports_that_it_is_stalled() {
+    let mut network = with_a_stranded_change(usize::MAX, true);
+    prune(&mut network, 1, || 1);
+    for (cell, number) in (16..48).zip(1..) {
+        let value = Cell::Lost { number, state: Crdt::default() };
+        network.peers[ABSENT].disk.apply(Record::Put { cell: CellId(cell), value }).unwrap();
+    }
+    network.peers[ABSENT].is_cut_off = false;
+    network.restart(ABSENT);
+    pass_time(&mut network);
+    assert!(network.peers[ABSENT].notices.contains(&Notice::Stalled));
+    assert!(network.peers[ABSENT].machine.state().value() >= 100, "the change is not dropped");
+
+    network.step(ABSENT, Input::Request(Request::Dismiss { id: ID, number: 1 }));
+    network.peers[ABSENT].notices.clear();
+    reunite(&mut network);
+    let absent = &network.peers[ABSENT];
+    assert!(!absent.notices.contains(&Notice::Stalled));
+    assert!(absent.machine.lost().any(|(number, state)| number == 33 && state.value() >= 100));
 }
 
 #[test]

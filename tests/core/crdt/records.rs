@@ -206,7 +206,7 @@ fn a_field_of_another_type_is_an_error() {
     let ([mut replica], mut board) = (replicas(), Newer::default());
     let _ = board.apply(&mut replica, BoardOp::Name(String::new())).unwrap();
     let error = serde_json::from_value::<Crdt<Document<Retyped>>>(json!(board)).unwrap_err();
-    assert!(error.to_string().contains("does not fit its type"), "{error}");
+    assert!(error.to_string().contains("the field `name` was stored with another type"), "{error}");
 }
 
 #[test]

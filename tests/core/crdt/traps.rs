@@ -7,8 +7,8 @@ use quorate::clock::Epoch;
 use quorate::config::Member;
 use quorate::crdt::sync::{AntiEntropy, Config, Incarnation, Request, Timer};
 use quorate::crdt::{
-    Crdt, DotStore, GCounter, JoinError, List, ListOp, LwwMap, LwwRegister, MapOp, OrMap, PnCounter,
-    RecordMap, RecordMapOp, Refusal, Replica,
+    BoundedCounter, Crdt, Document, DotStore, Fields, GCounter, JoinError, List, ListOp, LwwMap, LwwRegister,
+    MapOp, OrMap, PnCounter, RecordMap, RecordMapOp, Refusal, Replica,
 };
 use quorate::id::{ClusterId, NodeId};
 use quorate::machine::{Effect, Input, InputOf, Machine, Recorder};
@@ -63,6 +63,31 @@ fn a_count_that_could_return_is_not_removed() {
         Err(Refusal::RemovesCounter)
     );
     assert_eq!(removal::<OrMap<u8, RecordMap<u8, GCounter>>, _>(RecordMapOp::Insert(1, vec![1])), Ok(()));
+}
+
+/// Bob's removal would hide Ann's count without having seen it. The next update would then clear that count, and a
+/// concurrent increment by Ann would bring it back.
+#[test]
+fn an_lww_map_of_counters_refuses_a_removal_before_any_count() {
+    #[derive(Clone, Default, PartialEq, Fields)]
+    struct Thread {
+        title: LwwRegister<u8>,
+        likes: OrMap<u8, PnCounter>,
+    }
+    #[derive(Clone, Default, PartialEq, Fields)]
+    struct Folder {
+        title: LwwRegister<u8>,
+        sizes: RecordMap<u8, GCounter>,
+    }
+    fn by_bob<S: DotStore<Op = MapOp<u8, O>>, O>() -> Option<Refusal> {
+        Crdt::<S>::default().apply(&mut replica(2), MapOp::Remove(0)).err()
+    }
+    assert_eq!(by_bob::<LwwMap<u8, GCounter>, _>(), Some(Refusal::RemovesCounter));
+    assert_eq!(by_bob::<LwwMap<u8, LwwMap<u8, BoundedCounter>>, _>(), Some(Refusal::RemovesCounter));
+    assert_eq!(by_bob::<LwwMap<u8, Document<Thread>>, _>(), Some(Refusal::RemovesCounter));
+    assert_eq!(by_bob::<LwwMap<u8, Document<Folder>>, _>(), None);
+    // In an `OrMap`, a removal has no effect on a count that it has not seen.
+    assert_eq!(by_bob::<OrMap<u8, GCounter>, _>(), None);
 }
 
 #[test]

@@ -154,7 +154,7 @@ impl Writer {
     }
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 #[doc(hidden)]
 pub struct Reader<'a> {
     bytes: &'a [u8],

@@ -13,6 +13,24 @@ use super::{Check, Name, Node, Shape, VARIES};
 /// The name under which a `Document` shows its fields. No Rust type has this name.
 pub(in crate::crdt) const DOCUMENT: &str = "quorate document";
 
+const MISFIT: &str = "quorate misfit";
+
+/// What a `Document` shows for a field whose bytes it could not decode (see `document.rs`).
+#[cfg(feature = "derive")]
+pub(in crate::crdt) struct Misfit;
+
+#[cfg(feature = "derive")]
+impl Serialize for Misfit {
+    fn serialize<Sink: Serializer>(&self, sink: Sink) -> Result<Sink::Ok, Sink::Error> {
+        sink.serialize_unit_struct(MISFIT)
+    }
+}
+
+/// The name of a field of `store` whose bytes did not decode, if there is one.
+pub(in crate::crdt) fn misfit(store: &impl Serialize) -> Option<&'static str> {
+    Walker::through(store).ok()?.misfit
+}
+
 /// Whether `Sink` computes a shape. A store then shows its keys and values without their dots, and a
 /// `Document` shows its fields instead of its bytes. Serde has no other way to tell a value who asks.
 #[inline]
@@ -42,9 +60,7 @@ type Walked<T = ()> = Result<T, Unwalkable>;
 
 impl Shape {
     fn of(store: &impl Serialize) -> Walked<Self> {
-        let mut walker = Walker { shape: Self::default(), part: Segment::default() };
-        walker.within(0, None, |walker| store.serialize(walker))?;
-        Ok(walker.shape)
+        Walker::through(store).map(|walker| walker.shape)
     }
 
     /// The shape to write with `store`, given this one for the parts that we cannot read.
@@ -89,6 +105,7 @@ enum Kind {
 struct Walker {
     shape: Shape,
     part: Segment,
+    misfit: Option<&'static str>,
 }
 
 /// The part of a value that belongs to one node, while we hash it.
@@ -129,6 +146,12 @@ const fn label(branch: u32, variant: u32) -> u32 {
 }
 
 impl Walker {
+    fn through(store: &impl Serialize) -> Walked<Self> {
+        let mut walker = Self { shape: Shape::default(), part: Segment::default(), misfit: None };
+        walker.within(0, None, |walker| store.serialize(walker))?;
+        Ok(walker)
+    }
+
     #[inline]
     const fn note(&mut self, kind: Kind) {
         self.part.hash = mix(self.part.hash, kind as u64);
@@ -236,7 +259,10 @@ impl<'a> Serializer for &'a mut Walker {
         self.compound(0).finish()
     }
 
-    fn serialize_unit_struct(self, _: &str) -> Walked {
+    fn serialize_unit_struct(self, name: &str) -> Walked {
+        if name == MISFIT {
+            self.misfit = Some(self.shape.nodes[self.part.node - 1].field.0);
+        }
         self.serialize_unit()
     }
 

@@ -136,6 +136,10 @@ pub enum Notice<S> {
         /// The innermost field of a `Document` that has the difference. Empty if the difference is outside any `Document`.
         field: String,
     },
+    /// The replica cannot adopt a pruning, because that would lose changes, and the states of 32 [`Outdated`](Self::Outdated)
+    /// notices are still in the store. Until you [dismiss](Request::Dismiss) one, it exchanges no changes with the
+    /// peers that have the pruning. Repeated whenever one of them sends its state.
+    Stalled,
 }
 
 /// A message between replicas.

@@ -33,7 +33,8 @@ impl<S: DotStore> AntiEntropy<S> {
     }
 
     /// Persists and reports the current state as lost. Returns false if all cells are in use. The caller must
-    /// then leave the state as it is, until the application has dismissed one.
+    /// then leave the state as it is, until the application has dismissed one. Falling behind can be undone,
+    /// whereas overwriting a cell could destroy the last copy of a change.
     pub(super) fn keep_lost(&mut self, cx: &mut impl Context<Self>) -> bool {
         // After a crash between this record and the pruned state, we adopt the same pruning again, and reuse the
         // cell. The state gets a new number, because the application may be dismissing the earlier report, at
@@ -42,6 +43,7 @@ impl<S: DotStore> AntiEntropy<S> {
         let kept = kept.map(|(number, _)| number).and_then(|number| self.lost.states.remove(&number));
         let is_free = |cell: &u8| self.lost.states.values().all(|(used, _)| used != cell);
         let Some(cell) = kept.map(|(cell, _)| cell).or_else(|| CELLS.into_iter().find(is_free)) else {
+            cx.notify(Notice::Stalled);
             return false;
         };
         let number = self.lost.last.saturating_add(1);
