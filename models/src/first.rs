@@ -73,13 +73,13 @@ fn explore(world: &dyn Check) -> Report {
     let options = RunOptions::default();
     let report = world.run(Level::Quick, &options, &Progress::default());
     let Report { protocol, name, unique, seconds, .. } = report;
-    let verdict = if report.holds() { "holds" } else { "FAILS" };
+    let verdict = if report.holds_as_far_as_judged() { "holds" } else { "FAILS" };
     println!("{protocol:<8} {name:<11} {verdict} {unique:>6} states {seconds:>5.1} s   {}", world.varies());
     let bounds = report.bounds.iter().filter_map(|(name, most)| Some(format!("{name}={}", (*most)?)));
     println!("{:<20} {}", "", Vec::from_iter(bounds).join(" "));
     // Premises are not judged here, because it suffices that some world of `cargo verify` meets each.
     // After a success, this call would list each liveness claim as not judged. `main` says that once for all.
-    if !report.holds() {
+    if !report.holds_as_far_as_judged() {
         world.assert_report_holds(&report, &options);
     }
     report

@@ -3,7 +3,7 @@
 
 use quorate_check::spec::Waiver::{
     self, Admission, BoundedFairness, DiskFaults, EndingRequests, FirstStart, FrozenClock, OlderPeers,
-    OversizedSteps, Repetition, UnmetPremises,
+    OversizedSteps, Repetition, UnmetPremises, WholeStarts,
 };
 
 /// These waivers, and those that all our specs have:
@@ -11,9 +11,11 @@ use quorate_check::spec::Waiver::{
 /// - Our protocols count terms, attempts or transactions, so a finite world must bound its requests and some fair actions.
 ///   Simulations check that they recover without those bounds.
 /// - Older peers and failing disks have their own worlds, generators and tests.
+/// - A start repeats the notices of what it has recovered. If a crash cuts them short, the next start has the same disk, and
+///   repeats them all.
 macro_rules! shared {
     ($($waiver:expr),*) => {
-        &[UnmetPremises, BoundedFairness, EndingRequests, OlderPeers, DiskFaults, $($waiver),*]
+        &[UnmetPremises, BoundedFairness, EndingRequests, OlderPeers, DiskFaults, WholeStarts, $($waiver),*]
     };
 }
 

@@ -18,7 +18,7 @@ fn small_worlds_are_explored_completely_with_pinned_counts() {
     let long_wait = ("long-wait", 20_640, 338_781);
     for ((name, unique, states), threads) in [(window, 1), (window, 2), (long_wait, 2)] {
         let report = explored(name, threads);
-        assert!(report.complete && report.holds(), "{name}: {report:#?}");
+        assert!(report.complete && report.holds_as_far_as_judged(), "{name}: {report:#?}");
         assert_eq!((report.unique, report.states), (unique, states), "{name} on {threads} threads");
         // Calls and the clock have no bound, so the only actions left out are crashes.
         assert!(report.withheld.keys().eq(["crashes"].iter()), "{name}: {:?}", report.withheld);

@@ -65,6 +65,10 @@ impl Check for Fake {
         BTreeMap::from([("nodes", Some(3)), ("requests", Some(requests)), ("in_flight", None)])
     }
 
+    fn judged_claims(&self, _: Level) -> Vec<(&'static str, Kind)> {
+        vec![("agreement", Kind::Always), ("a decision", Kind::Sometimes)]
+    }
+
     fn run(&self, level: Level, _: &RunOptions, _: &Progress) -> Report {
         assert!(self.fate != Fate::Panics, "no such log & no \"entry\"");
         let property = |name, kind, holds| PropertyReport { name, kind, holds, premise_met: None };

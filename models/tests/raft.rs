@@ -74,7 +74,7 @@ fn exhaustive_runs_count_the_same_worlds_every_time() {
                 protocol().checks.into_iter().find(|check| check.name() == name).expect("a registered check");
             let options = RunOptions { threads, ..RunOptions::default() };
             let report = check.run(Level::Quick, &options, &Progress::default());
-            assert!(report.complete && report.holds(), "{name}");
+            assert!(report.complete && report.holds_as_far_as_judged(), "{name}");
             assert_eq!((report.unique, report.states), (unique, states), "{name} on {threads} threads");
         }
     }

@@ -35,7 +35,7 @@ fn the_worlds_of_new_and_emptied_disks_are_explored_to_the_end() {
             protocol().checks.into_iter().find(|check| check.name() == name).expect("a registered check");
         let report = check.run(Level::Quick, &RunOptions::default(), &Progress::default());
         println!("{name}: {} worlds, {:.1} s", report.unique, report.seconds);
-        assert!(report.complete && report.holds(), "{name}: {:#?}", report.violation);
+        assert!(report.complete && report.holds_as_far_as_judged(), "{name}: {:#?}", report.violation);
     }
 }
 

@@ -72,7 +72,7 @@ fn search_briefly(is_selected: fn(Level) -> bool) -> Vec<&'static str> {
         let is_expected = violated.is_none() || violated == report.expected_violation;
         assert!(is_expected, "{}/{}: {:?}", check.protocol(), check.name(), report.violation);
         if report.complete {
-            assert!(report.holds(), "{}: {:?}", check.name(), report.properties);
+            assert!(report.holds_as_far_as_judged(), "{}: {:?}", check.name(), report.properties);
             ended.push(check.name());
         }
     }

@@ -12,6 +12,6 @@ fn small_worlds_are_explored_to_the_end_and_hold() {
     let options = RunOptions { threads: 1, ..RunOptions::default() };
     for check in protocol().checks.iter().filter(|check| SMALL.contains(&check.name())) {
         let report = check.run(Level::Quick, &options, &Progress::default());
-        assert!(report.complete && report.holds(), "{}: {report:#?}", check.name());
+        assert!(report.complete && report.holds_as_far_as_judged(), "{}: {report:#?}", check.name());
     }
 }

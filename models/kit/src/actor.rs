@@ -5,6 +5,7 @@
 //!
 //! The actor at index `n` of an [`ActorModel`](stateright::actor::ActorModel) is the node `NodeId(n)`. The messages are the machine's
 //! own, so a machine that speaks [`RegisterMsg`](stateright::actor::register::RegisterMsg) can serve stateright's clients.
+//! Each one is encoded and decoded when it leaves, so it arrives as it would at a real node.
 //!
 //! # Disks and crashes
 //! Stateright saves state and sends messages in one atomic step, which would hide a bug in which a message
@@ -22,7 +23,7 @@
 //!   [`with_frozen_clock`](MachineActor::with_frozen_clock).
 //! - Other inputs can overtake a message to the node itself only while at most four such messages wait.
 //! - A crash does not cut a record of several entries, nor separate the outputs of one action.
-//! - A message has no [origin](Machine::origin), so [`Machine::admit_message`] receives `None`. It is not encoded, and not passed to
+//! - A message has no [origin](Machine::origin), so [`Machine::admit_message`] receives `None`. It is not passed to
 //!   [`Machine::for_peer`].
 //! - Stateright evaluates no property outside `within_boundary`, and reports no gaps. Write a `sometimes` property for each
 //!   situation that the model is about.
@@ -39,8 +40,11 @@ use quorate::durable::{Image, RecoverError};
 use quorate::id::NodeId;
 use quorate::ledger::Output;
 use quorate::machine::{Input, Machine};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use stateright::actor::{Actor, ActorModelState, Id, Out, model_timeout};
 
+use crate::network::transmitted;
 use crate::scope_summary::ScopeSummary;
 
 pub use state::{ActorState, Storage};
@@ -85,7 +89,7 @@ type Recovery<M> = dyn Fn(NodeId, &Disk<M>) -> Result<M, RecoverError> + Send + 
 
 /// One node as an actor of stateright. See [the module](self).
 ///
-/// The search panics if recovery fails, if a record does not fit the disk, or if a step makes a
+/// The search panics if recovery fails, if a record does not fit the disk, if a message does not decode, or if a step makes a
 /// [choice](quorate::machine::Context::choose) or reads the clock. Only a world explores choices and time.
 #[derive(Clone)]
 pub struct MachineActor<M: Explorable> {
@@ -96,6 +100,7 @@ pub struct MachineActor<M: Explorable> {
     notice_copies: usize,
     may_read_clock: bool,
     can_expire: fn(M::Timer) -> bool,
+    transmit: fn(&M::Message) -> M::Message,
 }
 
 /// An action of one node. Stateright explores it as a timeout, which may happen at any moment while it is possible.
@@ -123,6 +128,18 @@ impl<M: Explorable> MachineActor<M> {
     #[must_use]
     pub fn new(
         recover: impl Fn(NodeId, &Image<M::Cell, M::Entry>) -> Result<M, RecoverError> + Send + Sync + 'static,
+    ) -> Self
+    where
+        M::Message: Serialize + DeserializeOwned,
+    {
+        Self { transmit: decoded, ..Self::without_encoding(recover) }
+    }
+
+    /// As [`new`](Self::new), but messages arrive unchanged, without being encoded and decoded. This is for an event loop with its
+    /// own encoding.
+    #[must_use]
+    pub fn without_encoding(
+        recover: impl Fn(NodeId, &Image<M::Cell, M::Entry>) -> Result<M, RecoverError> + Send + Sync + 'static,
     ) -> Self {
         Self {
             recover: Arc::new(recover),
@@ -132,6 +149,7 @@ impl<M: Explorable> MachineActor<M> {
             notice_copies: NOTICE_COPIES_MIN,
             may_read_clock: false,
             can_expire: |_| true,
+            transmit: Clone::clone,
         }
     }
 
@@ -203,7 +221,7 @@ impl<M: Explorable> MachineActor<M> {
     fn release(&self, state: &mut ActorState<M>, out: &mut Out<Self>) {
         while let Some(output) = state.outputs.pop_front() {
             match output {
-                Output::Send { to, message } => out.send(actor_id(to), message),
+                Output::Send { to, message } => out.send(actor_id(to), (self.transmit)(&message)),
                 Output::Loopback(message) => {
                     state.loopbacks.push_back(message);
                     if state.loopbacks.len() > LOOPBACKS_MAX {
@@ -338,6 +356,16 @@ fn print_scope(machine: &'static str) {
     summary.print_once("a `MachineActor`", machine, &|| {
         "stateright checks the properties of its model".to_owned()
     });
+}
+
+/// `message` as its receiver decodes it. Fails the search if it does not decode.
+fn decoded<T: Debug + Serialize + DeserializeOwned>(message: &T) -> T {
+    transmitted(message).unwrap_or_else(|error| {
+        panic!(
+            "{message:?} cannot be encoded and decoded: {error}. If your event loop has its own encoding, create the actor \
+             with `without_encoding`"
+        )
+    })
 }
 
 fn node_id(id: Id) -> NodeId {

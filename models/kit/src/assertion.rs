@@ -29,12 +29,12 @@ impl Report {
     ///
     /// # Panics
     /// With the verdict. For a violation, also with its trace in words and the state at its end. Also if the search has
-    /// skipped a claim of its spec, which lacks [`Waiver::SkippedClaims`].
+    /// skipped a claim without [`Waiver::SkippedClaims`], or has not met a premise without [`Waiver::UnmetPremises`].
     #[track_caller]
     pub fn assert_holds(&self) {
         assert_holds(self, None);
-        if let Some(skipped) = skipped_claims(self) {
-            panic!("{skipped}");
+        if let Some(unjudged) = unjudged_claims(self) {
+            panic!("{unjudged}");
         }
         self.print_summary();
     }
@@ -63,7 +63,7 @@ impl dyn Check + '_ {
     #[track_caller]
     pub fn assert_report_holds(&self, report: &Report, options: &RunOptions) {
         let rules = self.replayer(Level::Quick, &options.limits);
-        if let Some(failure) = failure(report, rules.as_deref()).or_else(|| skipped_claims(report)) {
+        if let Some(failure) = failure(report, rules.as_deref()).or_else(|| unjudged_claims(report)) {
             panic!("in the world `{}` ({}):\n{failure}", self.name(), self.varies());
         }
         if report.coverage.remarks.is_printed {
@@ -75,7 +75,7 @@ impl dyn Check + '_ {
     }
 }
 
-/// Panics unless the report holds. With the `rules` of its world, it also draws the violation.
+/// Panics unless the report holds as far as it was judged. With the `rules` of its world, it also draws the violation.
 #[track_caller]
 pub(crate) fn assert_holds(report: &Report, rules: Option<&dyn Replayer>) {
     if let Some(failure) = failure(report, rules) {
@@ -83,16 +83,18 @@ pub(crate) fn assert_holds(report: &Report, rules: Option<&dyn Replayer>) {
     }
 }
 
-/// The panic message for a test whose only search has skipped claims; `None` if it has judged all, or may skip them.
-fn skipped_claims(report: &Report) -> Option<String> {
-    let remarks = &report.coverage.remarks;
-    let is_excused = remarks.may_skip || report.expected_violation.is_some();
-    (!is_excused && !remarks.skipped.is_empty()).then(|| unjudged_text(&remarks.skipped))
+/// The panic message for a test whose only search has not judged some claims; `None` if the spec waives all of those.
+fn unjudged_claims(report: &Report) -> Option<String> {
+    if let Some(verdict) = report.unwaived_premise().map(Verdict::UnmetPremise) {
+        return Some(format!("{}\n{}", verdict.text(), remedy(verdict).unwrap_or_default()));
+    }
+    let skipped = report.unwaived_skips();
+    (!skipped.is_empty()).then(|| unjudged_text(skipped))
 }
 
-/// The panic message for a test, or `None` if the report holds.
+/// The panic message for a test, or `None` if the report holds as far as it was judged.
 fn failure(report: &Report, rules: Option<&dyn Replayer>) -> Option<String> {
-    if report.holds() {
+    if report.holds_as_far_as_judged() {
         return None;
     }
     let verdict = match Verdict::of(report) {

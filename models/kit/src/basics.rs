@@ -61,6 +61,8 @@ pub(crate) struct Remarks {
     pub(crate) skipped: Vec<(&'static str, Kind)>,
     /// Whether the spec has `Waiver::SkippedClaims`.
     pub(crate) may_skip: bool,
+    /// Whether the spec has `Waiver::UnmetPremises`.
+    pub(crate) may_miss_premises: bool,
     /// Lines about what else has limited the search.
     pub(crate) notes: Vec<String>,
     /// The line about equal messages, if some have merged.
@@ -76,6 +78,7 @@ impl Remarks {
     pub(crate) const NONE: Self = Self {
         skipped: Vec::new(),
         may_skip: false,
+        may_miss_premises: false,
         notes: Vec::new(),
         merge_note: None,
         unevaluated: Vec::new(),

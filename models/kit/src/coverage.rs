@@ -334,6 +334,8 @@ pub(crate) struct StepFacts {
     pub(crate) has_bounded_start: bool,
     /// The prologue is too long, or has an impossible action.
     pub(crate) has_cut_prologue: bool,
+    /// A crash that the limits allow could separate two outputs of a `Start` step.
+    pub(crate) has_separable_start: bool,
 }
 
 impl StepFacts {
@@ -351,6 +353,7 @@ impl StepFacts {
         self.offers_wrong_start |= other.offers_wrong_start;
         self.has_bounded_start |= other.has_bounded_start;
         self.has_cut_prologue |= other.has_cut_prologue;
+        self.has_separable_start |= other.has_separable_start;
     }
 }
 

@@ -39,6 +39,10 @@ impl Check for CrossChecked {
         self.0.skipped_claims(level)
     }
 
+    fn judged_claims(&self, level: Level) -> Vec<(&'static str, Kind)> {
+        self.0.judged_claims(level)
+    }
+
     fn waives(&self, waiver: Waiver) -> bool {
         self.0.waives(waiver)
     }

@@ -55,15 +55,22 @@ pub trait Check: Send + Sync {
         Vec::new()
     }
 
+    /// The properties that [`run`](Self::run) checks. If a run of the command line leaves this world out, the selected worlds need
+    /// not judge them.
+    fn judged_claims(&self, level: Level) -> Vec<(&'static str, Kind)> {
+        let _ = level;
+        Vec::new()
+    }
+
     /// Whether the spec of this world has `waiver`.
     fn waives(&self, waiver: Waiver) -> bool {
         let _ = waiver;
         false
     }
 
-    /// Explores the world until it is complete, a violation is found, or the run is stopped. An unmet premise
-    /// is recorded in the report but does not fail it, because another world may meet that premise. The
-    /// command line and `assert_holds` make that decision.
+    /// Explores the world until it is complete, a violation is found, or the run is stopped. A property
+    /// whose premise is not met is listed as holding, because another world may meet that premise. The command
+    /// line and [`Report::holds`] make that decision.
     fn run(&self, level: Level, options: &RunOptions, progress: &Progress) -> Report;
 
     /// The same check with stateright as its engine, which ignores [`Reductions::layers`]. `None` unless this is a

@@ -198,6 +198,10 @@ impl<S: Spec> Check for WorldCheck<S> {
         self.rules(level).erased().claims_of_kind(Kind::Eventually)
     }
 
+    fn judged_claims(&self, level: Level) -> Vec<(&'static str, Kind)> {
+        self.rules(level).erased().named_claims().filter(|(_, kind)| *kind != Kind::Eventually).collect()
+    }
+
     fn waives(&self, waiver: Waiver) -> bool {
         (self.setup)(Level::Quick).0.waivers().contains(&waiver)
     }

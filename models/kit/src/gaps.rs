@@ -9,8 +9,8 @@ use crate::erased::AnyRules;
 use crate::report::{ENDLESS_REQUESTS, Report, Verdict, failed};
 use crate::spec::Waiver;
 use crate::world::{
-    CHOICES_ARE_FEW, CHOICES_DECLARED, COMMON_PROPERTIES, HISTORIES_HASH, INPUTS_HASH, MESSAGES_DECODE,
-    NETWORK_IS_BOUNDED, NODES_HASH, STARTS_ARE_FEW,
+    CHOICES_ARE_FEW, CHOICES_DECLARED, HISTORIES_HASH, INPUTS_HASH, MESSAGES_DECODE, NETWORK_IS_BOUNDED,
+    NODES_HASH, STARTS_ARE_FEW,
 };
 
 const SOMETHING_HAPPENS: &str = "a step changes a machine, or has an effect";
@@ -22,6 +22,7 @@ const PEERS_ARE_ALIKE: &str = "no message has another form for older peers";
 const DISK_FAULTS_OCCUR: &str = "the requests about free space and corruption are made";
 pub(crate) const WRONG_STARTS_OCCUR: &str = "the budget of wrong starts can be spent";
 const STARTS_FIT: &str = "the first starts and the prologue are within the bounds";
+const STARTS_ARE_WHOLE: &str = "no crash can separate the outputs of a start";
 const PROLOGUE_ENDS: &str = "the prologue runs to its end";
 const REQUESTS_ARE_COUNTED: &str = "requests that depend on their count are counted";
 const REQUESTS_CAN_GO_ON: &str = "the requests that a `LeadsTo` allows for ever can go on for ever";
@@ -55,10 +56,12 @@ pub(crate) fn add_gaps(rules: &dyn AnyRules, report: &mut Report) {
     let lacks_disk_fault = has_space_request && !facts.has_reported_space
         || has_damage_request && facts.has_loaded && !facts.has_reported_damage;
     let lacks_wrong_start = rules.limits().wrong_starts_max() > 0 && !facts.offers_wrong_start;
+    let lacks_crash_in_start = facts.has_separable_start && !rules.waives(Waiver::WholeSteps);
     let gaps = [
         (KINDS_ARE_CHECKED, Kind::Always, has_eventually, None),
         (PROLOGUE_ENDS, Kind::Always, facts.has_cut_prologue, None),
         (STARTS_FIT, Kind::Always, facts.has_bounded_start, Some(Waiver::BoundedStart)),
+        (STARTS_ARE_WHOLE, Kind::Always, lacks_crash_in_start, Some(Waiver::WholeStarts)),
         (RECEIVERS_EXIST, Kind::Always, facts.has_unknown_receiver, Some(Waiver::UnknownReceivers)),
         (STEPS_FIT, Kind::Always, facts.is_oversized, Some(Waiver::OversizedSteps)),
         (PEERS_ARE_ALIKE, Kind::Always, facts.adapts_to_peers, Some(Waiver::OlderPeers)),
@@ -95,19 +98,17 @@ pub(crate) fn add_gaps_of_search(rules: &dyn AnyRules, report: &mut Report) {
 }
 
 /// Marks an `always` property as failed if its premise was not met in any of the `reports`, because it then
-/// holds only vacuously. `reports` must cover all worlds of the spec.
-pub(crate) fn fail_unmet_premises(reports: &mut [&mut Report]) {
+/// holds only vacuously. `elsewhere` has the claims of the worlds that were not explored, which might meet it.
+pub(crate) fn fail_unmet_premises(reports: &mut [&mut Report], elsewhere: &[(&'static str, Kind)]) {
     // Ignore reports with a violation. Their search stopped early, and a world that is meant to fail runs the
     // protocol outside its assumptions, so a premise met there proves nothing.
     let all =
         reports.iter().filter(|report| report.violation.is_none()).flat_map(|report| &report.properties);
     let met: Vec<_> = all.filter(|it| it.premise_met == Some(true)).map(|it| it.name).collect();
     for report in reports.iter_mut().filter(|report| report.violation.is_none()) {
-        for property in report.properties.iter_mut().filter(|it| it.kind == Kind::Always) {
-            // The built-in properties are exempt. A machine that never writes to disk cannot meet the
-            // premises of those about records and recovery.
-            let is_excused = met.contains(&property.name) || COMMON_PROPERTIES.contains(&property.name);
-            property.holds &= property.premise_met != Some(false) || is_excused;
+        for property in report.properties.iter_mut().filter(|it| it.is_vacuous()) {
+            property.holds &=
+                met.contains(&property.name) || elsewhere.contains(&(property.name, Kind::Always));
         }
     }
 }
@@ -116,7 +117,7 @@ pub(crate) fn fail_unmet_premises(reports: &mut [&mut Report]) {
 /// premises.
 pub(crate) fn judged_alone(mut report: Report, waives_premises: bool) -> Report {
     if report.complete && !waives_premises {
-        fail_unmet_premises(&mut [&mut report]);
+        fail_unmet_premises(&mut [&mut report], &[]);
     }
     report
 }
@@ -196,6 +197,11 @@ fn remedy_for_omission(gap: &str) -> Option<&'static str> {
              `Limits::wrong_starts`"
         }
         STARTS_FIT => "raise that bound, or return `Waiver::BoundedStart` from `Spec::waivers`",
+        STARTS_ARE_WHOLE => {
+            "a `Start` step has several outputs, and a world never crashes between them. Let `Start` send a message to its own \
+             node, and emit them in that step. If no property depends on their leaving together, return `Waiver::WholeStarts` \
+             from `Spec::waivers`"
+        }
         PROLOGUE_ENDS => {
             "return one of the offered actions from `Spec::prologue`, and `None` after at most 256"
         }

@@ -132,6 +132,10 @@ impl<S: Spec> Check for LivenessCheck<S> {
         self.rules(level).erased().claims_of_kind(Kind::Sometimes)
     }
 
+    fn judged_claims(&self, level: Level) -> Vec<(&'static str, Kind)> {
+        self.rules(level).erased().named_claims().filter(|(_, kind)| *kind != Kind::Sometimes).collect()
+    }
+
     fn waives(&self, waiver: Waiver) -> bool {
         (self.setup)(Level::Quick).0.waivers().contains(&waiver)
     }
@@ -191,7 +195,7 @@ fn check_claims(rules: &dyn AnyRules, header: &Header, options: &RunOptions, pro
     let claims = rules.claims();
     let mut groups = claims.chunks(CLAIMS_MAX);
     let mut report = check_group(rules, groups.next().unwrap_or_default(), header, options, progress);
-    while let Some(group) = groups.next().filter(|_| report.holds()) {
+    while let Some(group) = groups.next().filter(|_| report.holds_as_far_as_judged()) {
         let earlier = std::mem::replace(&mut report, check_group(rules, group, header, options, progress));
         report.seconds += earlier.seconds;
         report.cpu_seconds += earlier.cpu_seconds;

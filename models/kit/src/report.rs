@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use crate::basics::{Bounds, Kind};
 use crate::coverage::Coverage;
+use crate::world::COMMON_PROPERTIES;
 
 /// The suffix of those keys of [`Report::withheld`] that count only the actions that are subject to fairness.
 pub(crate) const FAIR_SUFFIX: &str = " (fair actions)";
@@ -27,6 +28,16 @@ pub struct PropertyReport {
     /// only vacuously.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub premise_met: Option<bool>,
+}
+
+impl PropertyReport {
+    /// Whether this is an `always` property whose premise was never met. The built-in properties are exempt,
+    /// because a machine that never writes to disk cannot meet the premises of those about records and recovery.
+    pub(crate) fn is_vacuous(&self) -> bool {
+        self.kind == Kind::Always
+            && self.premise_met == Some(false)
+            && !COMMON_PROPERTIES.contains(&self.name)
+    }
 }
 
 /// A violated property with a trace that leads to it.
@@ -133,11 +144,30 @@ impl Report {
     /// stopped early does not hold, and neither does a check without properties or without steps. For a
     /// [counterexample](crate::counterexample): whether exactly the expected property was violated.
     ///
-    /// This is about the [`properties`](Self::properties) of this search. [`assert_holds`](Self::assert_holds) also fails if the
-    /// spec has claims of another kind.
+    /// The search must also have judged every claim of its spec, unless the spec has a [`Waiver`](crate::spec::Waiver) for that. A safety
+    /// world skips each `LeadsTo`, a liveness world skips each `sometimes`, and a property is not judged if its premise is
+    /// never met. [`assert_holds`](Self::assert_holds) says which claim is missing.
     #[must_use]
     pub fn holds(&self) -> bool {
+        self.holds_as_far_as_judged() && self.unwaived_skips().is_empty() && self.unwaived_premise().is_none()
+    }
+
+    /// As [`holds`](Self::holds), but ignores the claims that this search has not judged. Use it only if other searches judge them.
+    #[must_use]
+    pub fn holds_as_far_as_judged(&self) -> bool {
         matches!(Verdict::of(self), Verdict::Holds | Verdict::ExpectedViolation(..))
+    }
+
+    /// The claims that this kind of search skips, unless the spec may skip them.
+    pub(crate) fn unwaived_skips(&self) -> &[(&'static str, Kind)] {
+        let remarks = &self.coverage.remarks;
+        if remarks.may_skip || self.expected_violation.is_some() { &[] } else { &remarks.skipped }
+    }
+
+    /// A property whose premise this search has not met, unless the spec leaves that to other worlds.
+    pub(crate) fn unwaived_premise(&self) -> Option<&'static str> {
+        let is_excused = self.coverage.remarks.may_miss_premises || self.expected_violation.is_some();
+        self.properties.iter().find(|it| !is_excused && it.is_vacuous()).map(|it| it.name)
     }
 
     /// In a liveness world, each bound that withheld an action which fairness demands.

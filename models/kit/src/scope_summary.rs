@@ -75,7 +75,7 @@ impl ScopeSummary {
             for note in report.caveats().into_iter().chain(merged) {
                 summary.add_note(note, world.clone());
             }
-            if report.holds() {
+            if report.holds_as_far_as_judged() {
                 let evaluated = report.properties.iter().filter(|it| !remarks.unevaluated.contains(&it.name));
                 extend_distinct(&mut summary.checked, evaluated.map(|it| (it.name, it.kind)));
                 summary.add_bounds(&report.bounds);
@@ -255,7 +255,7 @@ impl Report {
 
     /// Prints the summary of this report if it holds, unless it was printed before.
     pub(crate) fn summarised(mut self) -> Self {
-        if self.holds() {
+        if self.holds_as_far_as_judged() {
             self.print_summary();
             self.coverage.remarks.is_printed = true;
         }

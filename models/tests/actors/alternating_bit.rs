@@ -9,7 +9,7 @@ const ITEMS: [u8; 3] = [0, 1, 2];
 const IN_ORDER: &str = "each item arrives once, in order";
 const COMPLETE: &str = "all items arrive";
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 enum Frame {
     Data { bit: usize, item: u8 },
     Ack { bit: usize },

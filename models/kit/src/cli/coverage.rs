@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use crate::check::{Level, Report};
+use crate::check::{Kind, Level, Report};
 use crate::coverage::Coverage;
 use crate::gaps::fail_unmet_premises;
 
@@ -75,15 +75,34 @@ fn coverage_gaps(coverage: &Coverage) -> Vec<String> {
     lines
 }
 
-/// Marks an `always` property as failed if no world of its protocol met its premise. We do so only if all of
-/// the protocol's quick worlds were explored, because a skipped world might have met it.
-pub(super) fn fail_vacuous_properties(registry: &Registry, reports: &mut [Report]) {
+/// Marks an `always` property as failed if no world of its protocol met its premise. If some of the
+/// protocol's quick worlds were not explored, we excuse the properties that those worlds have too, and the specs
+/// with `Waiver::UnmetPremises`.
+pub(super) fn fail_vacuous_properties(registry: &Registry, reports: &mut [Report], level: Level) {
     for protocol in &registry.protocols {
         let mut own: Vec<_> = reports.iter_mut().filter(|report| report.protocol == protocol.name).collect();
-        if is_fully_explored(registry, protocol.name, &Vec::from_iter(own.iter().map(|report| &**report))) {
-            fail_unmet_premises(&mut own);
+        let explored = Vec::from_iter(own.iter().map(|report| &**report));
+        if is_fully_explored(registry, protocol.name, &explored) {
+            fail_unmet_premises(&mut own, &[]);
+        } else if explored.iter().all(|report| has_ended(report))
+            && explored.iter().any(|report| report.unwaived_premise().is_some())
+        {
+            let elsewhere = claims_of_other_worlds(registry, protocol.name, &explored, level);
+            fail_unmet_premises(&mut own, &elsewhere);
         }
     }
+}
+
+/// The claims that the worlds of the protocol `name` judge, apart from the worlds that have one of the `reports`.
+pub(super) fn claims_of_other_worlds(
+    registry: &Registry,
+    name: &str,
+    reports: &[&Report],
+    level: Level,
+) -> Vec<(&'static str, Kind)> {
+    let worlds = registry.protocols.iter().filter(|it| it.name == name).flat_map(|it| &it.checks);
+    let others = worlds.filter(|world| reports.iter().all(|report| report.name != world.name()));
+    others.flat_map(|world| world.judged_claims(level)).collect()
 }
 
 /// Whether every world of the protocol that runs at `--bounds quick` was explored completely, or up to the

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::check::{Check, Report, RunOptions};
 use crate::scope_summary::{Detail, NamedClaim, ScopeSummary, unjudged_text};
 
-use super::coverage::fail_vacuous_properties;
+use super::coverage::{claims_of_other_worlds, fail_vacuous_properties};
 use super::engines::{self, CrossCheck, Engine};
 use super::overview::Overview;
 use super::table::wrapped;
@@ -127,7 +127,7 @@ impl Results<'_> {
 
     /// Prints the tables, and writes the files of results. Returns the exit status.
     fn publish(&mut self, screen: &mut Screen<'_>) -> Result<u8, String> {
-        fail_vacuous_properties(self.registry, &mut self.reports);
+        fail_vacuous_properties(self.registry, &mut self.reports, self.args.bounds.into());
         let Self { registry, args, checks, by_world, reports, cross_checks } = &*self;
         if args.verbose {
             screen.print(summary::details(registry, checks, reports, args.bounds, screen.width));
@@ -169,15 +169,21 @@ impl Results<'_> {
     }
 
     /// The claims that a world has skipped without a waiver, and that no other world of its protocol has judged. A user
-    /// who selects worlds by name has asked for only their part of the claims.
+    /// who selects worlds by name leaves some claims to the other worlds, but only those that one of them would judge.
     fn unjudged_claims(&self) -> Vec<NamedClaim> {
         let mut unjudged = Vec::new();
-        let worlds = || self.reports.iter().filter(|report| report.expected_violation.is_none());
-        for report in worlds().filter(|it| self.args.worlds.is_empty() && !it.coverage.remarks.may_skip) {
-            for claim in &report.coverage.remarks.skipped {
-                let siblings = worlds().filter(|other| other.protocol == report.protocol);
-                let is_judged = siblings.flat_map(|it| &it.properties).any(|it| (it.name, it.kind) == *claim);
-                if !is_judged && !unjudged.contains(claim) {
+        for (protocol, reports) in summary::by_protocol(&self.reports) {
+            let worlds = reports.iter().filter(|report| report.expected_violation.is_none());
+            let judged: Vec<_> = worlds.flat_map(|it| &it.properties).map(|it| (it.name, it.kind)).collect();
+            let skipped = reports.iter().flat_map(|report| report.unwaived_skips());
+            let mut missing: Vec<_> = skipped.filter(|claim| !judged.contains(claim)).collect();
+            if !missing.is_empty() && !self.args.worlds.is_empty() {
+                let elsewhere =
+                    claims_of_other_worlds(self.registry, protocol, &reports, self.args.bounds.into());
+                missing.retain(|claim| !elsewhere.contains(claim));
+            }
+            for claim in missing {
+                if !unjudged.contains(claim) {
                     unjudged.push(*claim);
                 }
             }

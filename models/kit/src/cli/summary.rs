@@ -266,7 +266,7 @@ pub(super) fn scopes(
     for (protocol, own) in by_protocol(reports) {
         let mut scope = ScopeSummary::of_reports(own);
         for (check, report) in checks.iter().zip(reports) {
-            if report.protocol == protocol && report.holds() {
+            if report.protocol == protocol && report.holds_as_far_as_judged() {
                 scope.skip(check.skipped_claims(level.into()));
             }
         }

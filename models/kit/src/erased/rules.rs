@@ -185,6 +185,7 @@ impl dyn AnyRules {
         Remarks {
             skipped: self.claims_of_kind(skipped),
             may_skip: self.waives(Waiver::SkippedClaims),
+            may_miss_premises: self.waives(Waiver::UnmetPremises),
             notes: self.notes(),
             merge_note: self.merge_note(),
             is_up_to_symmetry: !self.renamings().is_empty(),

@@ -60,4 +60,7 @@ pub enum Waiver {
     Encoding,
     /// No crash separates the outputs of a step that wait for no record.
     WholeSteps,
+    /// A `Start` step has several outputs that wait for no record, and a crash within the budget could separate them. A world
+    /// crashes and restarts a node in one action, so it has no such run. [`WholeSteps`](Self::WholeSteps) includes this waiver.
+    WholeStarts,
 }

@@ -3,10 +3,13 @@
 //! The outputs of a step that wait for no record leave a real node one by one, so a crash can separate them. A peer can
 //! then have a message although the application never gets the notice behind it. A world releases all such outputs in
 //! one action, so we offer these crashes as further actions, each of which contains the step.
+//!
+//! The `Start` step is the exception, because it is part of a crash or of an initial world. If a crash could separate
+//! its outputs, we report that as a gap (see `gaps.rs`).
 
 use quorate::ledger::Output;
 
-use super::transition::Cause;
+use super::transition::{CachedStep, Cause};
 use super::{Action, ActionOf, CrashPoint, Rules, Script, World};
 use crate::node::CrashCut;
 use crate::spec::{Spec, Waiver};
@@ -28,6 +31,20 @@ impl<S: Spec> Rules<S> {
             let crashes = self.interruptions(world, &actions[at], scripts_max);
             actions.extend(crashes.unwrap_or_default());
         }
+    }
+
+    /// Whether `step` ends with a `Start` step whose outputs a further crash could separate within the limits.
+    pub(super) fn can_separate_start(&self, cause: &Cause<'_, S>, step: &CachedStep<S>) -> bool {
+        let crashes_needed = match cause {
+            Cause::Start if !self.waives(Waiver::FirstStart) => 1,
+            Cause::WrongStart(_) => 1,
+            Cause::Crash(_) | Cause::Interrupted { .. } => 2,
+            _ => return false,
+        };
+        let Some(start) = step.phases.last() else { return false };
+        let mut later = start.outputs.iter().skip_while(|output| !is_visible(output)).skip(1);
+        self.limits.crashes.is_none_or(|most| most >= crashes_needed)
+            && later.any(|output| start.after.is_lost_only_by_crash(output))
     }
 
     fn interruptions(
@@ -56,8 +73,7 @@ impl<S: Spec> Rules<S> {
         let node = world.nodes.get(super::node_index(id))?;
         let course = self.cached_step(id, node, &cause, script).ok()?;
         let phase = course.phases.first()?;
-        let first =
-            phase.outputs.iter().position(|it| matches!(it, Output::Send { .. } | Output::Notify(_)))?;
+        let first = phase.outputs.iter().position(is_visible)?;
         // A crash before the first visible output equals a crash before the step, whose input is then lost. But a network
         // without losses cannot lose that input in any other way.
         let consumes_message = matches!(step, Action::Deliver(..)) && self.is_lossless();
@@ -73,4 +89,9 @@ impl<S: Spec> Rules<S> {
         }
         Some(crashes)
     }
+}
+
+/// Whether `output` has an effect outside its node.
+const fn is_visible<M, N>(output: &Output<M, N>) -> bool {
+    matches!(output, Output::Send { .. } | Output::Notify(_))
 }

@@ -113,7 +113,9 @@ impl<S: Spec> StepRunner<'_, S> {
         let has_progress = self.facts.has_progress || self.node.machine != before.machine;
         // Don't count the initial `Start` step as progress. It runs while the initial world is built, so it
         // does not show that the search explored anything.
-        StepFacts { has_progress: has_progress && !matches!(cause, Cause::Start), ..self.facts }
+        let has_progress = has_progress && !matches!(cause, Cause::Start);
+        let has_separable_start = self.rules.can_separate_start(cause, &self.step);
+        StepFacts { has_progress, has_separable_start, ..self.facts }
     }
 
     fn clone_node(&self) -> Node<S> {

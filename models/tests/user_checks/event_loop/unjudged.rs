@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use quorate_check::actor::MachineActor;
-use quorate_check::check::{Protocol, RunOptions};
+use quorate_check::check::{Level, Progress, Protocol, Report, RunOptions};
 use quorate_check::cli::Screen;
 use quorate_check::liveness::LeadsTo;
 use quorate_check::prelude::*;
@@ -96,25 +96,108 @@ fn a_bound_does_not_end_the_heartbeats_that_starve_a_timer() {
     assert_all_hold(Scenario { waivers: &[Waiver::BoundedFairness], ..heartbeats }, ENDLESS);
 }
 
+/// A protocol with the one safety world `safe`.
+fn protocol(scenario: Scenario) -> Protocol {
+    Protocol::new("batch", "").world("safe", "", move |_| (scenario.clone(), ENDLESS))
+}
+
+fn status(protocol: Protocol, options: &[&str]) -> u8 {
+    let (mut output, mut errors) = (Vec::new(), Vec::new());
+    let arguments = ["models", "check"].iter().chain(options).map(Into::into);
+    let registry = Registry::new("models", vec![protocol]);
+    cli::run(&registry, arguments, &mut Screen::plain(&mut output, &mut errors))
+}
+
+fn report(scenario: Scenario) -> Report {
+    protocol(scenario).checks[0].run(Level::Quick, &RunOptions::default(), &Progress::default())
+}
+
+const ONLY_SAFE: &[&str] = &["--world", "safe"];
+
 #[test]
 fn a_lone_safety_world_does_not_pass_over_a_leads_to() {
-    let protocol = |scenario: Scenario| {
-        Protocol::new("batch", "").world("safe", "", move |_| (scenario.clone(), ENDLESS))
-    };
-    let status = |scenario: &Scenario, options: &[&str]| {
-        let (mut output, mut errors) = (Vec::new(), Vec::new());
-        let arguments = ["models", "check"].iter().chain(options).map(Into::into);
-        let registry = Registry::new("models", vec![protocol(scenario.clone())]);
-        cli::run(&registry, arguments, &mut Screen::plain(&mut output, &mut errors))
-    };
     let waived = Scenario { waivers: &[Waiver::SkippedClaims], ..STARVES };
-    assert_eq!(
-        [status(&STARVES, &[]), status(&STARVES, &["--world", "safe"]), status(&waived, &[])],
-        [2, 0, 0]
-    );
+    assert_eq!([status(protocol(STARVES), &[]), status(protocol(waived.clone()), &[])], [2, 0]);
     let assert_world = |scenario| drop(protocol(scenario).checks[0].assert_holds(&RunOptions::default()));
     assert_fails(|| assert_world(STARVES), &["NOT JUDGED", CLAIM, "Waiver::SkippedClaims"]);
     assert_world(waived);
+}
+
+#[test]
+fn a_report_does_not_hold_if_it_has_skipped_a_claim() {
+    let skipping = report(STARVES);
+    assert!(!skipping.holds() && skipping.holds_as_far_as_judged());
+    assert!(report(Scenario { waivers: &[Waiver::SkippedClaims], ..STARVES }).holds());
+}
+
+#[test]
+fn a_selected_world_leaves_only_the_claims_of_other_worlds() {
+    let beside = |other: Scenario| protocol(STARVES).liveness("live", "", move |_| (other.clone(), ENDLESS));
+    let another_claim =
+        Scenario { leads_to: || vec![LeadsTo { name: "another", ..is_flushed() }], ..STARVES };
+    assert_eq!(status(protocol(STARVES), ONLY_SAFE), 2);
+    assert_eq!(status(beside(another_claim), ONLY_SAFE), 2);
+    assert_eq!(status(beside(STARVES), ONLY_SAFE), 0);
+}
+
+const VACUOUS: Scenario = Scenario {
+    properties: || {
+        vec![Property::always("vacuous", |_| true).with_premise(|seen, _| !seen.outputs.is_empty())]
+    },
+    ..TOGGLES
+};
+
+#[test]
+fn a_report_does_not_hold_if_a_premise_is_not_met() {
+    assert!(!report(VACUOUS).holds());
+    assert_fails(|| report(VACUOUS).assert_holds(), &["vacuous", "Waiver::UnmetPremises"]);
+    assert!(report(Scenario { waivers: &[Waiver::UnmetPremises], ..VACUOUS }).holds());
+}
+
+#[test]
+fn a_selected_world_leaves_only_the_premises_of_other_worlds() {
+    let beside = |other: Scenario| protocol(VACUOUS).world("other", "", move |_| (other.clone(), ENDLESS));
+    assert_eq!([status(beside(TOGGLES), ONLY_SAFE), status(beside(VACUOUS), ONLY_SAFE)], [1, 0]);
+}
+
+fn announce(puppet: &Puppet, cx: &mut dyn Context<Puppet>) {
+    if puppet.me != PEER {
+        cx.send(PEER, Letter::Plain(1));
+        cx.notify(1);
+    }
+}
+
+/// On a real node, a crash between the two outputs makes the claim false.
+const ANNOUNCES: Scenario = Scenario {
+    step: |puppet, input, cx| match input {
+        Input::Start => announce(puppet, cx),
+        _ => puppet.count = 1,
+    },
+    properties: || claim(|world| count_at(world, 1) == 0 || !world.history().is_empty()),
+    ..SCENARIO
+};
+
+#[test]
+fn a_start_whose_outputs_a_crash_could_separate_is_a_gap() {
+    let words = ["outputs of a start", "Waiver::WholeStarts"];
+    assert_fails(|| assert_all_hold(ANNOUNCES, limits(0, 1)), &words);
+    assert_fails(|| drop(assert_walks_hold(ANNOUNCES, limits(0, 1), 0..2, 9)), &words);
+    assert_all_hold(ANNOUNCES, limits(0, 0));
+    assert_all_hold(Scenario { waivers: &[Waiver::WholeStarts], ..ANNOUNCES }, limits(0, 1));
+    // It takes one crash to reach a later start, and another one to interrupt it.
+    let started = Scenario { waivers: &[Waiver::FirstStart], ..ANNOUNCES };
+    assert_all_hold(started.clone(), limits(0, 1));
+    assert_fails(|| assert_all_hold(started, limits(0, 2)), &words);
+}
+
+#[test]
+fn a_crash_separates_the_outputs_that_a_start_has_deferred() {
+    let step: Step = |puppet, input, cx| match input {
+        Input::Start => cx.send(puppet.me, Letter::Plain(0)),
+        Input::Message { message: Letter::Plain(0), .. } => announce(puppet, cx),
+        _ => puppet.count = 1,
+    };
+    assert_fails(|| assert_all_hold(Scenario { step, ..ANNOUNCES }, limits(0, 1)), &["VIOLATED", CLAIM]);
 }
 
 const TOGGLES: Scenario =
@@ -216,4 +299,27 @@ fn an_actor_reads_the_clock_only_if_it_may_be_frozen() {
     let timed = || actor(|puppet, _, cx| puppet.count = u8::from(cx.now().0 == 0));
     assert_fails(|| drop(ActorModel::new((), ()).actor(timed()).init_states()), &["with_frozen_clock"]);
     assert!(!emits_two_notices(timed().with_frozen_clock()));
+}
+
+#[test]
+fn an_actor_receives_a_message_as_it_decodes() {
+    let pair = |actor: MachineActor<Puppet>| ActorModel::new((), ()).actor(actor.clone()).actor(actor);
+    let loses_field = |actor| {
+        let model = pair(actor).property(Expectation::Always, CLAIM, |_, it| {
+            it.network.iter_all().all(|envelope| *envelope.msg == Letter::Skipped(7))
+        });
+        model.checker().spawn_bfs().join().discovery(CLAIM).is_some()
+    };
+    let step: Step = |puppet, input, cx| {
+        if input == Input::Start {
+            puppet.count = 2;
+            cx.send(PEER, Letter::Skipped(7));
+        }
+    };
+    assert!(loses_field(actor(step)));
+    let scenario = Scenario { step, ..SCENARIO };
+    assert!(!loses_field(MachineActor::without_encoding(move |me, disk| scenario.recover(me, disk, 0))));
+
+    let undecodable = actor(|_, _, cx| cx.send(PEER, Letter::Optional { value: None }));
+    assert_fails(|| drop(pair(undecodable).init_states()), &["Optional", "without_encoding"]);
 }
