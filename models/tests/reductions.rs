@@ -276,7 +276,7 @@ fn agrees_with_stateright<S: Spec>(rules: impl Fn() -> Rules<S>) {
     let theirs = StaterightModel::new(rules()).checker().spawn_dfs().join();
     for threads in [1, 2] {
         let ours = run(rules(), &RunOptions { threads, ..RunOptions::default() }, &Progress::default());
-        assert!(ours.complete && ours.holds());
+        assert!(ours.complete && ours.holds_as_far_as_judged());
         let counts = (theirs.unique_state_count() as u64, theirs.state_count() as u64);
         assert_eq!((ours.unique, ours.states), counts);
     }

@@ -220,7 +220,8 @@ dot_store! {
     /// For a map that replaces whole values, use `LwwMap<K, LwwRegister<V>>`. A removed key leaves a tombstone, until that is
     /// [collected](super::Crdt::collect).
     ///
-    /// If the values contain a counter, every removal is [refused](Refusal::RemovesCounter). Use a [`RecordMap`](super::RecordMap) for those.
+    /// If the values contain a counter, every removal is [refused](Refusal::RemovesCounter).
+    /// Use a [`RecordMap`](super::RecordMap) for those.
     pub LwwMap<K: Ord + Clone, S>(DotMap<K, Slot<S>>)
 }
 
