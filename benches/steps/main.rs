@@ -115,6 +115,13 @@ fn sagas(criterion: &mut Criterion) {
         let mut orchestrator = saga::QuorateSaga::new(compensates).expect("a valid definition");
         bench(criterion, "saga", name, 1, |bencher| bencher.iter(|| orchestrator.run(1)));
     }
+    for (name, concurrent) in [("a step, alone", 1), ("a step, among 1,000 sagas", 1000)] {
+        let sagas = 10_000;
+        let mut orchestrator = saga::QuorateSaga::new(false).expect("a valid definition");
+        bench(criterion, "saga", name, sagas * saga::STEPS, |bencher| {
+            bencher.iter(|| orchestrator.run_concurrently(sagas, concurrent));
+        });
+    }
     let mut orders = workflow::Orders::new();
     bench(criterion, "saga", "3 steps with results, 64 at once", BATCH, |bencher| {
         bencher.iter(|| orders.run(BATCH));

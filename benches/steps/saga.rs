@@ -1,6 +1,8 @@
-//! A saga of ten empty steps, one after another: quorate's orchestrator with the ledger, and a disk image in memory.
+//! Sagas of ten empty steps, one after another: quorate's orchestrator with the ledger, and a disk image in memory.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate::durable::Image;
 use quorate::id::{ClusterId, NodeId, RequestId};
@@ -80,6 +82,41 @@ impl QuorateSaga {
             }
             assert!(ended, "the saga must have ended");
         }
+    }
+
+    /// Runs `sagas` to their ends, `concurrent` of them at a time, and forgets them. The calls are answered in turn, and
+    /// the clock advances, so each step cancels the timer that is due first. The disk retains nothing.
+    #[allow(dead_code, reason = "the comparison in `benches/transactions` runs one saga at a time")]
+    pub(crate) fn run_concurrently(&mut self, sagas: u64, concurrent: usize) {
+        let mut begins = (self.sagas + 1..=self.sagas + sagas).map(|number| {
+            let (id, saga) = (RequestId(number), SagaId(number));
+            Request::Begin { id, saga, definition: DEFINITION, version: VERSION, input: () }
+        });
+        self.sagas += sagas;
+        let mut requests: VecDeque<_> = begins.by_ref().take(concurrent).collect();
+        let mut now = Time::ZERO;
+        let mut ended = 0;
+        while let Some(request) = requests.pop_front() {
+            now = now.after(Duration::from_micros(1));
+            self.machine.step(Input::Request(request), &mut self.ledger.context(now, || 0));
+            if let Some(batch) = self.ledger.begin_batch(usize::MAX) {
+                self.ledger.complete(batch);
+            }
+            while let Some(output) = self.ledger.next_output() {
+                match output {
+                    Output::Notify(Notice::Call(call)) => {
+                        requests.push_back(Request::Answer(call.answer(Outcome::Done)));
+                    }
+                    Output::Notify(Notice::Ended { saga, .. }) => {
+                        ended += 1;
+                        requests.push_back(Request::Forget { id: RequestId(0), saga });
+                        requests.extend(begins.next());
+                    }
+                    _ => {}
+                }
+            }
+        }
+        assert_eq!(ended, sagas, "every saga must have ended");
     }
 
     fn write(&mut self) {

@@ -122,6 +122,7 @@
 // | `message.rs` | calls and answers, idempotency keys, and the duties of a service | |
 // | `api.rs` | requests of the application, notices to it, timers | |
 // | `progress.rs` | the durable state of a saga, and which steps to call next | Garcia-Molina and Salem, 4 and 5 |
+// | `table.rs` | the sagas of an orchestrator, by id | |
 // | `attempts.rs` | the current attempt at each step, and what follows if it fails | |
 // | `execution.rs` | calling services, retries with backoff, compensation | |
 // | `answer.rs` | handling answers, which may be late, repeated or out of order | |
@@ -151,9 +152,8 @@ mod request;
 #[cfg(feature = "serde")]
 mod serial;
 pub mod service;
+mod table;
 pub mod workflow;
-
-use alloc::collections::BTreeMap;
 
 use crate::Payload;
 use crate::durable::{Journal, Limits, compact};
@@ -175,6 +175,7 @@ pub use recovery::{Cell, EPOCH, Entry, FORGOTTEN};
 pub use service::{Service, Stage};
 
 use progress::Saga;
+use table::SagaTable;
 
 id!(
     /// The id of a saga, unique for its orchestrator. Chosen by the application, never reused.
@@ -225,7 +226,7 @@ pub struct Orchestrator<D> {
     /// is reused.
     highest_forgotten: Option<SagaId>,
     journal: Journal<SagaId>,
-    sagas: BTreeMap<SagaId, Saga<D>>,
+    sagas: SagaTable<Saga<D>>,
 }
 
 impl<D: Payload> Orchestrator<D> {
@@ -244,7 +245,7 @@ impl<D: Payload> Orchestrator<D> {
             superseded: None,
             highest_forgotten: None,
             journal: Journal::default(),
-            sagas: BTreeMap::new(),
+            sagas: SagaTable::new(),
         })
     }
 }

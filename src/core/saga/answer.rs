@@ -13,6 +13,7 @@ use crate::machine::Context;
 
 impl<D: Payload> Orchestrator<D> {
     pub(super) fn on_answer(&mut self, from: NodeId, answer: Answer, cx: &mut impl Context<Self>) {
+        self.sagas.focus(answer.key.saga);
         match self.check_answer(from, &answer) {
             Ok(true) => {}
             Ok(false) => return,

@@ -36,8 +36,9 @@ impl<D: Payload> Orchestrator<D> {
         let mut machine = self.clone();
         let indices = machine.sagas.iter_mut().map(|(saga, kept)| (*saga, &mut kept.log_index));
         let index_offset = machine.journal.canonicalize(&durable.journal, indices)?;
-        let sagas = durable.sagas.into_iter();
-        let entries = sagas.map(|(saga, kept)| Entry::Saga { saga, state: Box::new(kept.state) }).collect();
+        let sagas = durable.sagas.iter();
+        let entries =
+            sagas.map(|(&saga, kept)| Entry::Saga { saga, state: Box::new(kept.state.clone()) }).collect();
         Some(Canonicalized { machine, entries, index_offset })
     }
 }

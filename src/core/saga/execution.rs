@@ -112,6 +112,7 @@ impl<D: Payload> Orchestrator<D> {
     }
 
     pub(super) fn on_step_timer(&mut self, id: SagaId, step: StepId, cx: &mut impl Context<Self>) {
+        self.sagas.focus(id);
         match self.attempt(id, step) {
             // The attempt timed out: its outcome is unknown.
             Attempt::InFlight(_) => self.on_attempt_failed(id, step, cx),

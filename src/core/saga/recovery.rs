@@ -5,12 +5,12 @@
 //! tail and discards the head. So the log is bounded, however long a saga takes.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::config::find_unchanged;
 use super::progress::Saga;
+use super::table::SagaTable;
 use super::{Epoch, Event, Member, Orchestrator, Payload, SagaId, SagaState};
 use crate::durable::{
     DurableState, IDENTITY, Identity, Image, JOURNAL, Record, Recover, RecoverError, read_cell, replay,
@@ -162,7 +162,7 @@ impl<D: Payload> Recover for Orchestrator<D> {
         if !orphans.is_empty() {
             return Err(RecoverError::Inconsistent("the log has events of a saga, but not its state"));
         }
-        for (id, saga) in &machine.sagas {
+        for (id, saga) in machine.sagas.iter() {
             machine.check_saga(*id, saga).map_err(RecoverError::Inconsistent)?;
         }
         Ok(machine)
@@ -179,7 +179,7 @@ impl<D: Payload> Recover for Orchestrator<D> {
         if twin.journal != self.journal {
             return Err("the durable log has another first or last index");
         }
-        let durable_states = |sagas: &BTreeMap<SagaId, Saga<D>>| {
+        let durable_states = |sagas: &SagaTable<Saga<D>>| {
             sagas.iter().map(|(id, saga)| (*id, saga.log_index, saga.state.clone())).collect::<Vec<_>>()
         };
         if durable_states(&twin.sagas) != durable_states(&self.sagas) {
