@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate::id::{ClusterId, NodeId, RequestId};
-use quorate::raft::{Config, Index, Member, Notice, Raft, Request};
+use quorate::raft::{Config, Fate, Index, Member, Notice, Raft, Request};
 use quorate::testing::{Application, Cluster, Node, Random};
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
@@ -115,7 +115,10 @@ fn elect(bank: &mut Bank) -> NodeId {
 
 fn deposit(bank: &mut Bank, leader: NodeId, amount: u64) {
     bank.request(leader, Request::Propose { id: ID, commands: [amount].into() });
+    // Raft reports whether the proposal is committed or lost, after it has delivered the entry to `Accounts`.
     bank.deliver_all();
+    let is_committed = |notice| matches!(notice, Notice::Settled { outcome: Fate::Committed { .. }, .. });
+    assert!(bank.take_notices(leader).into_iter().any(is_committed));
     println!("A deposit of {amount} is committed. The balance is {}.", account(bank, leader).balance);
 }
 

@@ -20,6 +20,7 @@
 // | `properties.rs` | the safety properties |
 // | `recovery.rs` | a recovered node has the vote and the entries that it promised |
 // | `answers.rs` | the answers to proposals are true |
+// | `fates.rs` | each accepted proposal is settled once, with its true fate |
 // | `availability.rs` | properties that keep a working leader in office, and nodes in the cluster |
 // | `coverage.rs` | the situations to cover, and the premise of each property |
 // | `snapshots.rs` | the application saves and restores snapshots |
@@ -49,6 +50,7 @@ mod application;
 pub mod availability;
 mod check;
 mod coverage;
+pub mod fates;
 mod features;
 mod foreign;
 pub mod fuzz;

@@ -60,6 +60,92 @@
 //! }
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
+//!
+//! # A store that persists within the step
+//! If a record is durable as soon as it is written, as in battery-backed memory, no effect has to wait, and you can
+//! do without the ledger's queues. Implement [`Context`] yourself, and carry out each effect when it is emitted. On
+//! a disk that needs an fsync, this would cost one fsync for each record, so use a [node](crate::node) there.
+//!
+//! Three rules replace the ledger:
+//! 1. A record must be durable before `emit` returns. If the write fails, stop the node before it emits anything
+//!    else, because the next effect may claim that the record is durable.
+//! 2. A message to the node itself and the result of a load are inputs. Queue them, and step them in order
+//!    afterwards.
+//! 3. Keep the [`Timers`], and draw their delays at random.
+//!
+#![cfg_attr(feature = "raft", doc = "```")]
+#![cfg_attr(not(feature = "raft"), doc = "```ignore")]
+//! use std::collections::VecDeque;
+//!
+//! use quorate::durable::{Image, Recover};
+//! use quorate::id::{ClusterId, NodeId, RequestId};
+//! use quorate::ledger::Timers;
+//! use quorate::machine::{Context, Effect, EffectOf, Input, InputOf, Machine};
+//! use quorate::raft::{Cell, Config, Entry, Fate, Member, Notice, Raft, Request, Timer};
+//! use quorate::time::Time;
+//!
+//! const ME: NodeId = NodeId(1);
+//!
+//! #[derive(Default)]
+//! struct Host {
+//!     now: Time,
+//!     store: Image<Cell, Entry<u64>>,
+//!     timers: Timers<Timer>,
+//!     inputs: VecDeque<InputOf<Raft<u64>>>,
+//!     notices: Vec<Notice<u64>>,
+//! }
+//!
+//! impl Context<Raft<u64>> for Host {
+//!     fn now(&self) -> Time {
+//!         self.now
+//!     }
+//!
+//!     fn choose(&mut self, upto: u32) -> u32 {
+//!         upto / 2 // only a node without peers can do without random numbers
+//!     }
+//!
+//!     fn emit(&mut self, effect: EffectOf<Raft<u64>>) {
+//!         match effect {
+//!             Effect::Persist(record) => self.store.apply(record).expect("the write must succeed"),
+//!             Effect::Send { to: ME, message, .. } => self.inputs.push_back(Input::Message { from: ME, message }),
+//!             Effect::Send { .. } => {} // hand the message to your network
+//!             Effect::Load { log, from, upto } => {
+//!                 let entries = self.store.range(log, from..=upto).cloned().collect();
+//!                 self.inputs.push_back(Input::Loaded { log, from, entries });
+//!             }
+//!             Effect::SetTimer { timer, after } => {
+//!                 let delay = after.at(self.choose(u32::MAX));
+//!                 self.timers.set(timer, self.now.after(delay));
+//!             }
+//!             Effect::CancelTimer(timer) => self.timers.cancel(timer),
+//!             Effect::Notify { notice, .. } => self.notices.push(notice),
+//!         }
+//!     }
+//! }
+//!
+//! fn step(raft: &mut Raft<u64>, host: &mut Host, input: InputOf<Raft<u64>>) {
+//!     raft.step(input, host);
+//!     while let Some(input) = host.inputs.pop_front() {
+//!         raft.step(input, host);
+//!     }
+//! }
+//!
+//! let mut host = Host::default();
+//! let member = Member { me: ME, config: Config::new(ClusterId(1), [ME]).into() };
+//! let mut raft = Raft::recover(member, &host.store, 0)?;
+//! step(&mut raft, &mut host, Input::Start);
+//!
+//! host.now = host.timers.next_due().ok_or("no timer is set")?; // sleep until the election timeout
+//! let timer = host.timers.expire(host.now).ok_or("no timer is due")?;
+//! step(&mut raft, &mut host, Input::Timer(timer));
+//!
+//! step(&mut raft, &mut host, Input::Request(Request::Propose { id: RequestId(1), commands: [42].into() }));
+//! assert!(matches!(host.notices.last(), Some(Notice::Settled { outcome: Fate::Committed { .. }, .. })));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! If your transport limits the length of messages, also implement [`Context::codec`], so that the machine can split
+//! long ones.
 
 #[cfg(feature = "arbitrary")]
 mod arbitrary_impls;
@@ -205,8 +291,8 @@ impl<M, T: Copy + Ord, V, E, N> Ledger<M, T, V, E, N> {
     }
 
     fn set_timer(&mut self, timer: T, after: Delay, now: Time, draw: &mut impl FnMut() -> u32) {
-        let jitter = if after.max > after.min { draw() } else { 0 };
-        self.timers.set(timer, now.after(after.at(jitter)));
+        let delay = if after.max > after.min { after.at(draw()) } else { after.min };
+        self.timers.set(timer, now.after(delay));
     }
 
     #[inline]
@@ -525,7 +611,7 @@ where
         self.ledger.set_timer(timer, after, self.now, &mut self.draw);
     }
 
-    #[inline]
+    #[inline(always)]
     fn notify(&mut self, notice: Mc::Notice) {
         self.ledger.enqueue(Output::Notify(notice), Release::AfterPersist);
     }

@@ -8,8 +8,11 @@
 //! 1. List the voters in a [`Config`], and recover one [`Raft`] for each [`Member`]. A [node](crate::node) runs it.
 //! 2. Send [`Request::Propose`] to the leader.
 //! 3. At every node, apply the entries of each [`Notice::Committed`], in order.
+//! 4. Reply to a write on [`Notice::Settled`], and to a read on [`Notice::ReadReady`]. A [`Notice::Refused`] ends
+//!    either.
 //!
-//! The section "Bare Raft" of [`docs/embed/event-loop.md`] lists all duties of the application.
+//! The section "Bare Raft" of [`docs/embed/event-loop.md`] lists all duties of the application. If your store persists
+//! each record without an fsync, you can also step the machine [without a node](crate::ledger#a-store-that-persists-within-the-step).
 //!
 //! | further types | purpose |
 //! |---|---|
@@ -27,8 +30,9 @@
 //! An effect leaves immediately, or only after the records before it are durable, which means fsynced
 //! ([`Release`](crate::machine::Release)).
 //! - **Immediate**: a leader's appends, commits, heartbeats and snapshots, so that its disk and its followers
-//!   work in parallel (thesis, 10.2.1); also replies to heartbeats, reads, transfers and refusals.
-//! - **After persist**: votes, acknowledgements and committed notices.
+//!   work in parallel (thesis, 10.2.1); also replies to heartbeats, messages about reads, transfers and refusals.
+//! - **After persist**: votes, acknowledgements, and the notices `Accepted`, `Committed` and `Settled`. `ReadReady` waits too,
+//!   unless the node already knows that the application has the entries.
 //!
 //! A leader thus sends entries that its own disk may not have yet, and must not count itself towards their
 //! quorum until it does. So it sends an acknowledgement *to itself*, which arrives once the entries are
@@ -74,8 +78,10 @@
 // | `membership.rs` | members, and changes of them | paper, 6; thesis, 4 |
 // | `commit.rs` | the commit rule; committed entries are delivered in order | paper, 5.4.2 |
 // | `propose.rs` | proposals are refused, or gather and are appended | thesis, 10.2.2 |
+// | `settle.rs` | the fate of each accepted proposal | |
 // | `oversize.rs` | commands that are longer than they declare | |
 // | `read.rs` | linearizable reads (ReadIndex), also through followers | thesis, 6.4 |
+// | `release.rs` | a confirmed read waits for the entries that it needs | thesis, 6.4 |
 // | `lease.rs` | lease reads | thesis, 6.4.1 |
 // | `transfer.rs` | leadership transfer, priorities | thesis, 3.10 |
 // | `snapshot.rs` | snapshots and log compaction | paper, 7 |
@@ -107,12 +113,15 @@ mod progress;
 mod propose;
 mod read;
 mod recovery;
+mod release;
+mod settle;
 #[cfg(feature = "std")]
 mod sharing;
 pub(crate) mod snapshot;
 mod stores;
 mod transfer;
 
+use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 
 use crate::Payload;
@@ -120,7 +129,7 @@ use crate::id::{LogId, NodeId, id};
 use crate::machine::{Context, Input, InputOf, Machine, Origin};
 use crate::shared::Shared;
 
-pub use api::{Commands, Notice, Refusal, Rejection, Request, Timer};
+pub use api::{Commands, Fate, Notice, Refusal, Rejection, Request, Timer};
 pub use config::{Config, ConfigError, Member};
 pub use election::Role;
 pub use lead::Leader;
@@ -135,7 +144,6 @@ pub use recovery::{Cell, HARD_STATE, INCARNATION, LINEAGE, OVERRULED, PROMISE, S
 pub use snapshot::{CHUNKS, Chunk, RECEIVING, SNAPSHOT, SentChunk, SnapshotInfo};
 pub use stores::{StoreId, Stores};
 
-use append::LeaderSession;
 use election::FailedCampaigns;
 use identity::{Lineage, STORE_BITS};
 use lease::Promise;
@@ -143,7 +151,10 @@ use log::Log;
 use membership::Barrier;
 use propose::Gathered;
 use read::Reads;
+use release::HeldReads;
+use settle::OpenProposal;
 use snapshot::{LogRepair, SavedChunk, Snapshots};
+use stores::KnownStores;
 use transfer::Handover;
 
 id!(
@@ -180,7 +191,7 @@ pub struct Raft<C> {
     identity_persisted: bool,
     /// The ids of our own store (disk) and of the other founding voters' stores (see `stores.rs`), as in the
     /// last record that we emitted, which may not be durable yet. `None` before the first step.
-    stores: Option<Arc<Stores>>,
+    stores: Option<Arc<KnownStores>>,
     term: Term,
     vote: Option<NodeId>,
     role: Role,
@@ -218,6 +229,9 @@ pub struct Raft<C> {
     /// Whether we have already abandoned a pre-vote in this term in favour of a node with a lower id (see
     /// `yield_round`). Not persisted.
     has_yielded: bool,
+    /// The accepted proposals whose fate we have not reported yet, oldest first (see `settle.rs`).
+    open_proposals: VecDeque<OpenProposal>,
+    held: HeldReads,
     #[cfg_attr(feature = "serde", serde(skip))]
     layer: layer::Layer,
 }
@@ -254,7 +268,7 @@ impl<C: Payload> Raft<C> {
     /// [`ConfigError`], if the configuration is invalid.
     pub fn preregistered_for_tests(member: Member) -> Result<Self, ConfigError> {
         let mut raft = Self::blank(member)?;
-        raft.stores = Some(Arc::new(Stores::of_formed_cluster(&raft.config, raft.me)));
+        raft.stores = Some(Arc::new(Stores::of_formed_cluster(&raft.config, raft.me).into()));
         raft.role = raft.first_role();
         Ok(raft)
     }
@@ -288,15 +302,41 @@ impl<C: Payload> Raft<C> {
             log_repair: None,
             blocks_election: false,
             has_yielded: false,
+            open_proposals: VecDeque::new(),
+            held: HeldReads::default(),
             lineage: Lineage::default(),
             layer: layer::Layer::default(),
         })
     }
 
+    /// Emits the effects that are owed from outside a step: from our creation or recovery, or from
+    /// `admit_message`.
+    #[cold]
+    fn emit_owed_effects(&mut self, cx: &mut impl Context<Self>) {
+        // The identity must be the first record on the disk, because recovery rejects a disk that has other
+        // records but no identity.
+        self.persist_identity(cx);
+        self.repair_log(cx);
+        if self.lineage.has_effects() {
+            self.emit_lineage(cx);
+        }
+    }
+
+    #[inline(never)]
     fn on_message(&mut self, from: NodeId, message: Message<C>, cx: &mut impl Context<Self>) {
         // A message from ourselves is only delivered once our earlier writes are durable, so it shows that
         // the disk no longer hangs.
         self.disk_hangs &= from != self.me;
+        if !self.is_leader() && !self.open_proposals.is_empty() {
+            self.expire_proposals(cx);
+        }
+        // Until registration is complete, we might be a voter whose disk was wiped and that has forgotten its
+        // votes and entries. So we take no part in Raft (see `stores.rs`).
+        if !self.is_registered()
+            && !matches!(message, Message::Register { .. } | Message::RegisterReply { .. })
+        {
+            return;
+        }
         match message {
             Message::Register { store, receiver, voters } => {
                 self.on_register(from, store, receiver, &voters, cx);
@@ -306,25 +346,37 @@ impl<C: Payload> Raft<C> {
                     self.on_register_reply(from, by, refused, cx);
                 }
             }
-            // Until registration is complete, we might be a voter whose disk was wiped and that has forgotten
-            // its votes and entries. So we take no part in Raft (see `stores.rs`).
-            _ if !self.is_registered() => {}
-            _ if self.is_for_other_store(&message) => self.reject_leader(from, cx),
             Message::PreVote { term, last } => self.on_pre_vote(from, term, last, cx),
+            Message::PreVoteReply { term, granted } => {
+                let Some(slot) = self.admit_reply(from, term, None, cx) else { return };
+                self.on_pre_vote_reply(slot, term, granted, cx);
+            }
             Message::RequestVote { term, last, transfer } => {
                 self.on_request_vote(from, term, last, transfer, cx);
             }
+            Message::RequestVoteReply { term, granted, store } => {
+                let Some(slot) = self.admit_reply(from, term, Some(store), cx) else { return };
+                self.on_request_vote_reply(slot, term, granted, cx);
+            }
             Message::AppendEntries { term, session, prev, entries, commit } => {
-                let leader = LeaderSession { id: from, term, session, store: self.own_store() };
+                let Some(leader) = self.admit_leader(from, term, session, cx) else { return };
                 self.on_append_entries(leader, prev, entries, commit, cx);
+            }
+            Message::AppendEntriesReply { term, session, store, outcome } => {
+                let Some(slot) = self.admit_reply(from, term, Some(store), cx) else { return };
+                self.on_append_entries_reply(slot, from, term, session & !STORE_BITS, outcome, cx);
             }
             Message::Commit { term, committed } => self.on_commit(from, term, committed, cx),
             Message::Heartbeat { term, session, round, acknowledged, commit } => {
-                let leader = LeaderSession { id: from, term, session, store: self.own_store() };
+                let Some(leader) = self.admit_leader(from, term, session, cx) else { return };
                 self.on_heartbeat(leader, round, acknowledged, commit, cx);
             }
+            Message::HeartbeatReply { term, store, round, promise, priority } => {
+                let Some(slot) = self.admit_reply(from, term, Some(store), cx) else { return };
+                self.on_heartbeat_reply(slot, term, round, promise, priority, cx);
+            }
             Message::InstallSnapshot { term, session, chunk } => {
-                let leader = LeaderSession { id: from, term, session, store: self.own_store() };
+                let Some(leader) = self.admit_leader(from, term, session, cx) else { return };
                 self.on_install_snapshot(leader, *chunk, cx);
             }
             Message::ReadIndex { term, batch } => self.on_read_index(from, term, batch, cx),
@@ -334,52 +386,74 @@ impl<C: Payload> Raft<C> {
             Message::TimeoutNow { term } => self.on_timeout_now(term, cx),
             Message::Persisted { cell: INCARNATION } if from == self.me => self.on_incarnation_persisted(cx),
             Message::Persisted { cell: PROMISE } if from == self.me => self.promise.on_persisted(),
-            reply => self.on_reply(from, reply, cx),
+            Message::Persisted { cell: HARD_STATE } if from == self.me => self.on_marker(cx),
+            Message::Persisted { .. } => {}
         }
     }
 
-    /// Handles a reply to one of our requests, and ignores it unless the sender is a member. Requests get no
-    /// such check, because they may come from a new member that we don't know about yet (paper, section 6).
-    #[inline]
-    fn on_reply(&mut self, from: NodeId, reply: Message<C>, cx: &mut impl Context<Self>) {
-        let Some(slot) = self.membership().slot_of(from) else { return };
+    /// Checks the sender of a reply to one of our requests, and records that we have heard from it. Returns its
+    /// slot, or `None` if the reply must be ignored, for example because the sender is not a member. Requests
+    /// get no such check, because they may come from a new member that we don't know about yet (paper, section 6).
+    #[inline(always)]
+    fn admit_reply(
+        &mut self,
+        from: NodeId,
+        term: Term,
+        store: Option<StoreId>,
+        cx: &mut impl Context<Self>,
+    ) -> Option<usize> {
+        let slot = self.membership().slot_of(from)?;
         // A reply from a store other than the recorded one must not count towards a quorum. The member's disk
         // was replaced, so it may have forgotten its votes and entries.
-        if reply.store().is_some_and(|store| self.recorded_store(slot, from) != Some(store)) {
+        if store.is_some_and(|store| self.recorded_store(slot, from) != Some(store)) {
             if let Role::Leader(leader) = &mut self.role
                 && leader.record_other_store(slot)
             {
                 reject(from, Rejection::OtherStore, cx);
             }
-            return;
+            return None;
         }
         // A removed member that missed its removal may have raised its term by campaigning. Ignore its reply,
         // because adopting that term would depose us for no reason.
-        if reply.term() > self.term && self.is_leader() && self.config.check_quorum && self.is_removed(slot) {
-            return;
+        if term > self.term && self.is_leader() && self.config.check_quorum && self.is_removed(slot) {
+            return None;
         }
-        if reply.term() == self.term
+        if term == self.term
             && let Some(peer) = self.progress_mut(slot)
         {
             peer.contact.at = cx.now();
             peer.contact.has_replied = true;
-            peer.contact.has_stored |= matches!(reply, Message::RequestVoteReply { granted: true, .. });
         }
-        match reply {
-            Message::PreVoteReply { term, granted } => self.on_pre_vote_reply(slot, term, granted, cx),
-            Message::RequestVoteReply { term, granted, .. } => {
-                self.on_request_vote_reply(slot, term, granted, cx);
-            }
-            Message::AppendEntriesReply { term, session, outcome, .. } => {
-                self.on_append_entries_reply(slot, from, term, session & !STORE_BITS, outcome, cx);
-            }
-            Message::HeartbeatReply { term, round, promise, priority, .. } => {
-                self.on_heartbeat_reply(slot, term, round, promise, priority, cx);
-            }
-            _ => {}
+        Some(slot)
+    }
+
+    #[inline(never)]
+    fn on_timer(&mut self, timer: Timer, cx: &mut impl Context<Self>) {
+        self.expire_proposals(cx);
+        match timer {
+            Timer::Election => self.on_election_timeout(cx),
+            Timer::Heartbeat => self.on_heartbeat_timeout(cx),
+            Timer::Probe => self.on_probe_timeout(cx),
+            Timer::Disk => self.on_disk_timeout(cx),
+            Timer::Read => self.on_read_timeout(cx),
+            Timer::Transfer => self.on_transfer_timeout(cx),
+            Timer::Delivery => self.on_delivery_timeout(cx),
         }
     }
 
+    #[inline(never)]
+    fn on_disk_read(&mut self, log: LogId, from: u64, entries: &[Entry<C>], cx: &mut impl Context<Self>) {
+        self.disk_hangs = false;
+        if log == LOG {
+            self.on_loaded(Index(from), entries, cx);
+        } else if CHUNKS.contains(&log) {
+            self.on_chunk_loaded(log, from, entries, cx);
+        } else {
+            reject(self.me, Rejection::UnexpectedLoad, cx);
+        }
+    }
+
+    #[inline(always)]
     fn on_request(&mut self, request: Request<C>, cx: &mut impl Context<Self>) {
         match request {
             Request::Propose { id, commands } => self.propose(id, commands, cx),
@@ -443,30 +517,20 @@ impl<C: Payload> Machine for Raft<C> {
         self.admit_sender(from, origin, Some(message))
     }
 
+    // Inlined, because the caller usually knows the kind of its input, and then need not build and copy an
+    // `Input`. The handlers are not inlined, which keeps this small.
+    #[inline(always)]
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
-        // The identity must be the first record on the disk, because recovery rejects a disk that has other
-        // records but no identity.
-        self.persist_identity(cx);
-        self.repair_log(cx);
-        if self.lineage.has_effects() {
-            self.emit_lineage(cx);
+        let owes_identity = !self.identity_persisted || self.stores.is_none();
+        if owes_identity || self.log_repair.is_some() || self.lineage.has_effects() {
+            self.emit_owed_effects(cx);
         }
-        self.disk_hangs &= !matches!(input, Input::Loaded { .. });
         match input {
             Input::Start => self.start(cx),
             Input::Message { from, message } => self.on_message(from, message, cx),
-            Input::Timer(Timer::Election) => self.on_election_timeout(cx),
-            Input::Timer(Timer::Heartbeat) => self.on_heartbeat_timeout(cx),
-            Input::Timer(Timer::Probe) => self.on_probe_timeout(cx),
-            Input::Timer(Timer::Disk) => self.on_disk_timeout(cx),
-            Input::Timer(Timer::Read) => self.on_read_timeout(cx),
-            Input::Timer(Timer::Transfer) => self.on_transfer_timeout(cx),
+            Input::Timer(timer) => self.on_timer(timer, cx),
             Input::Request(request) => self.on_request(request, cx),
-            Input::Loaded { log, from, entries } if log == LOG => self.on_loaded(Index(from), &entries, cx),
-            Input::Loaded { log, from, entries } if CHUNKS.contains(&log) => {
-                self.on_chunk_loaded(log, from, &entries, cx);
-            }
-            Input::Loaded { .. } => reject(self.me, Rejection::UnexpectedLoad, cx),
+            Input::Loaded { log, from, entries } => self.on_disk_read(log, from, &entries, cx),
         }
     }
 }

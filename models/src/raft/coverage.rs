@@ -3,7 +3,7 @@
 //! really put to the test.
 
 use quorate::ledger::Output;
-use quorate::raft::{Message, Notice, Outcome, Refusal, Rejection, Request, Role, Term, Timer};
+use quorate::raft::{Fate, Message, Notice, Outcome, Refusal, Rejection, Request, Role, Term, Timer};
 
 use super::{Application, HistoryOf, RaftOf, RaftSpec};
 use quorate_check::coverage::{CRASHED, FLUSHED, LOADED, Labels, START, START_REFUSED, UNLISTED, Vocabulary};
@@ -163,7 +163,7 @@ pub(super) fn input<A: Application>(before: &RaftOf<A>, event: &Event<'_, RaftSp
         Event::Expired(Timer::Election) => ELECTION,
         Event::Expired(Timer::Heartbeat) => HEARTBEAT,
         Event::Expired(Timer::Probe) => PROBE,
-        Event::Expired(Timer::Read) => READ_TIMEOUT,
+        Event::Expired(Timer::Read | Timer::Delivery) => READ_TIMEOUT,
         Event::Expired(Timer::Transfer) => TRANSFER_TIMEOUT,
         Event::Requested(Request::Read { .. }) => READ,
         Event::Requested(Request::TransferLeadership { .. }) => TRANSFER,
@@ -224,6 +224,9 @@ labels! {
     OUTCOMES = fn listed_outcome<C>(notice: &Notice<C>) {
         Notice::Accepted { .. } => "accepted",
         Notice::Committed { .. } => "committed",
+        Notice::Settled { outcome: Fate::Committed { .. }, .. } => "settled: committed",
+        Notice::Settled { outcome: Fate::Partial { .. }, .. } => "settled: partial",
+        Notice::Settled { outcome: Fate::Lost | Fate::Unknown, .. } => "settled: lost or unknown",
         Notice::LeaderChanged { leader: Some(_), .. } => "leader: known",
         Notice::LeaderChanged { leader: None, .. } => "leader: unknown",
         Notice::Refused { reason: Refusal::NotLeader { .. }, .. } => "refused: not leader",

@@ -62,7 +62,7 @@ impl Subject for OneNode {
     }
 
     fn is_request_timeout(&self, timer: Timer) -> bool {
-        matches!(timer, Timer::Read | Timer::Transfer)
+        matches!(timer, Timer::Read | Timer::Transfer | Timer::Delivery)
     }
 
     fn apply_notice(&self, notice: &Notice<Bytes>, applied: u64) -> Result<u64, String> {
@@ -97,8 +97,8 @@ impl Subject for OneNode {
     }
 
     /// Checks that the node's memory is bounded, using the size of its serialized state as a measure. That
-    /// may grow only with cached entries, appends in flight, uncommitted entries, pending reads, the rounds
-    /// of a lease, and the number of terms in the log.
+    /// may grow only with cached entries, appends in flight, uncommitted entries, pending reads, unsettled
+    /// proposals, the rounds of a lease, and the number of terms in the log.
     fn check_limits(&self, node: &Node) -> Result<(), String> {
         let config = node.config();
         let cached: usize = node.cached().map(|(_, entry)| PAIR_BYTES + payload_bytes(entry)).sum();
@@ -109,6 +109,8 @@ impl Subject for OneNode {
         let windows = config.voters.len().saturating_mul(config.max_inflight_messages.saturating_add(4));
         let uncommitted = usize::try_from(last.index.0 - node.commit().0).unwrap_or(usize::MAX);
         let pairs = terms.len().saturating_add(windows).saturating_add(uncommitted + node.pending_reads());
+        // An unsettled proposal has five numbers.
+        let pairs = pairs.saturating_add(3 * node.unsettled_proposals());
         let has_lease = node.is_leader() && !config.lease.is_zero();
         let pairs = pairs.saturating_add(if has_lease { LEASE_ROUNDS } else { 0 });
         let most = pairs.saturating_mul(PAIR_BYTES).saturating_add(cached).saturating_add(FIXED_BYTES);

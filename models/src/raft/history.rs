@@ -9,6 +9,7 @@ use quorate::raft::{Entry, Term};
 use smallvec::SmallVec;
 
 use super::Command;
+use super::fates::Proposals;
 use super::reads::ReadHistory;
 use super::recovery::Acknowledgements;
 
@@ -109,6 +110,7 @@ pub struct History<C = Command, R = ()> {
     /// The state of the application's replica, by node ([`Application`](super::Application)).
     pub replicas: Vec<R>,
     pub(super) reads: ReadHistory,
+    pub(super) proposals: Proposals,
     pub(super) acknowledged: Acknowledgements,
 }
 
@@ -125,6 +127,7 @@ impl<C, R> Default for History<C, R> {
             unreported: none(),
             replicas: Vec::new(),
             reads: ReadHistory::default(),
+            proposals: Proposals::default(),
             acknowledged: Acknowledgements::default(),
         }
     }
@@ -204,6 +207,7 @@ impl<C, R: Clone> Permute for History<C, R> {
         self.leaders.iter_mut().for_each(|(_, node)| node.permute(by));
         self.emptied.permute(by);
         self.reads.permute(by);
+        self.proposals.permute(by);
         self.acknowledged.permute(by);
         self.outdated.permute(by);
         self.unreported.permute(by);

@@ -107,7 +107,8 @@ fn readers<C: Payload>(raft: &Raft<C>) -> impl Iterator<Item = NodeId> {
 /// play through whole heartbeat rounds, run only then.
 fn is_new_situation<A: Application>(seen: &Observation<'_, RaftSpec<A>>) -> bool {
     let [before, after] = [seen.before, seen.after].map(|raft| {
-        (raft.last(), raft.commit(), raft.log_start(), raft.transfer_target(), raft.pending_reads())
+        let unconfirmed = raft.pending_reads() - raft.held_reads().count();
+        (raft.last(), raft.commit(), raft.log_start(), raft.transfer_target(), unconfirmed)
     });
     let is_forwarded = matches!(seen.event, Event::Received { message: Message::ReadIndex { .. }, .. });
     seen.after.is_leader() && (before != after || is_forwarded)
@@ -146,18 +147,23 @@ impl<C: Payload> TrialRead<C> {
             match effect {
                 Effect::Notify { notice: Notice::ReadReady { id: ID, index }, .. }
                 | Effect::Send { message: Message::ReadIndexReply { batch: BATCH, index, .. }, .. } => {
-                    let Trial { raft, now } = &self.trial;
-                    let is_fresh = (self.commit..=raft.commit()).contains(&index)
-                        && raft.term_at(index) == Some(raft.term());
-                    let is_confirmed = is_confirmed(raft, self.round, *now, self.has_given_up);
-                    ensure(is_fresh && is_confirmed, READS_NEED_QUORUM)?;
-                    self.is_answered = true;
+                    self.on_confirmed(index)?;
                 }
                 Effect::Notify { notice: Notice::Refused { id: ID, .. }, .. } => self.is_answered = true,
                 _ => {}
             }
         }
-        Ok(())
+        // A held read is confirmed too. It only waits for its entries, which is not the concern of a trial.
+        let held = self.trial.raft.held_reads().find(|(id, _)| *id == ID && !self.is_answered);
+        held.map_or(Ok(()), |(_, index)| self.on_confirmed(index))
+    }
+
+    fn on_confirmed(&mut self, index: Index) -> Result<(), &'static str> {
+        let Trial { raft, now } = &self.trial;
+        let is_fresh =
+            (self.commit..=raft.commit()).contains(&index) && raft.term_at(index) == Some(raft.term());
+        self.is_answered = true;
+        ensure(is_fresh && is_confirmed(raft, self.round, *now, self.has_given_up), READS_NEED_QUORUM)
     }
 
     /// Feeds the leader inputs that must not confirm the read: timeouts, replies from another term or store,

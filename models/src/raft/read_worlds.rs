@@ -17,6 +17,16 @@ pub(super) fn add_to(protocol: Protocol) -> Protocol {
     protocol
         .world("read-index", "reads at leaders and followers while the leader changes", read_index)
         .world("read-restart", "answers to reads that arrive twice, or after a restart", read_restart)
+        .world(
+            "read-slow-disk",
+            "a read at a node whose disk still writes the committed entry",
+            read_slow_disk,
+        )
+        .world(
+            "deposed-proposal",
+            "a proposal of which the next leader has none, a part or all",
+            deposed_proposal,
+        )
         .world("late-rounds", "heartbeats that arrive in a later term of their leader", late_rounds)
         .world("lease", "leases on clocks that differ", lease)
         .world("lease-restart", "voters that restart after a promise", lease_restart)
@@ -33,13 +43,15 @@ pub enum Call {
     Read(u64),
     /// A proposal at a leader.
     Propose,
+    /// A proposal at a leader, with each of its commands twice.
+    ProposeTwice,
     /// A transfer to this node, at another leader.
     Transfer(u64),
     /// A change of the members, at a leader.
     Change(Vec<MemberChange>),
 }
 
-use Call::{Change, Propose, Read, Transfer};
+use Call::{Change, Propose, ProposeTwice, Read, Transfer};
 
 impl<A: Application> RaftSpec<A> {
     /// The requests of the script that `node` may receive next.
@@ -65,6 +77,15 @@ impl<A: Application> RaftSpec<A> {
                 Read(at) if *at == node.0 && raft.leader().is_some() => requests.push(Request::Read { id }),
                 _ if !raft.is_leader() => {}
                 Propose => self.application.requests(world, node, requests),
+                ProposeTwice => {
+                    let first = requests.len();
+                    self.application.requests(world, node, requests);
+                    for request in &mut requests[first..] {
+                        if let Request::Propose { commands, .. } = request {
+                            commands.extend(commands.clone());
+                        }
+                    }
+                }
                 Transfer(to) if *to != node.0 => {
                     requests.push(Request::TransferLeadership { id, to: NodeId(*to) });
                 }
@@ -128,6 +149,24 @@ pub(super) fn read_index(level: Level) -> (RaftSpec, Limits) {
 pub(super) fn read_restart(level: Level) -> (RaftSpec, Limits) {
     let spec = led(2, &[0], &[&[Read(1)], &[Propose], &[Read(1)]]);
     (RaftSpec { has_heartbeats: level != Level::Quick, ..spec }, limits(by_level(level, 2, 3, 3), 1, 1, 3))
+}
+
+/// Two followers commit a command that the leader's disk is still writing, so the leader's application does not
+/// have it when a read is confirmed. The read may also time out.
+pub(super) fn read_slow_disk(level: Level) -> (RaftSpec, Limits) {
+    let spec = led(3, &[0], &[&[Propose], &[Read(0)]])
+        .configured(|config| config.disk_timeout = config.election_timeout.max);
+    (spec, limits(2, by_level(level, 0, 1, 1), by_level(level, 0, 0, 1), 2))
+}
+
+/// The first leader sends the two commands of a proposal in separate appends, and is deposed. It learns from
+/// its successor which of them are committed.
+pub(super) fn deposed_proposal(level: Level) -> (RaftSpec, Limits) {
+    let spec = bridged(led(3, &[0, 1], &[&[ProposeTwice]])).configured(|config| {
+        config.max_append_entries = 1;
+        config.eager_commit = true;
+    });
+    (spec, limits(2, by_level(level, 0, 1, 1), by_level(level, 0, 0, 1), 1))
 }
 
 /// One node leads two terms, and restarts its heartbeat round numbers in the second. A late heartbeat or

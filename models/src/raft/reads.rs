@@ -11,11 +11,13 @@ use quorate::time::Time;
 use super::read_quorums::{self, READS_NEED_QUORUM, is_confirmed};
 use super::trial::progress;
 use super::{Application, HistoryOf, RaftSpec};
-use quorate_check::spec::{Event, Observation, Property, ensure};
+use quorate_check::spec::{Event, Observation, Property, Spec, ensure};
 use quorate_check::world::World;
 
 /// The index of a read is committed, and no later one was committed when the read arrived. So reads are linearizable.
 pub const READS_ARE_FRESH: &str = "a read sees all earlier commits";
+/// When a read is answered, the application has received or restored the entry at its index.
+pub const READS_FOLLOW_ENTRIES: &str = "a read is released after the entries that it needs";
 /// A read that arrives after a newer leader was elected is never answered in an older term, even if the new
 /// leader has not committed anything yet.
 pub const READS_BY_LATEST_LEADER: &str = "a leader confirms no read that arrives after the next election";
@@ -58,6 +60,8 @@ enum Open {
     /// A read, with the state at its arrival: the cluster's last committed index, the term of the latest
     /// leader, and the node's heartbeat round.
     Read(Index, Term, u64),
+    /// A read that is confirmed at this index, and waits for its entries.
+    HeldRead(Index),
     /// A leadership transfer to this node.
     Transfer(NodeId),
 }
@@ -102,6 +106,7 @@ pub(super) fn properties<A: Application>(spec: &RaftSpec<A>) -> Vec<Property<Raf
     }
     let mut all = vec![
         Property::observed(READS_ARE_FRESH).with_premise(answers_read),
+        Property::observed(READS_FOLLOW_ENTRIES).with_premise(answers_read),
         Property::observed(READS_BY_LATEST_LEADER).with_premise(is_deposed),
         Property::observed(LEASES_END_IN_TIME).with_premise(is_deposed),
         Property::observed(ANSWERED_ONCE).with_premise(answers_read),
@@ -149,12 +154,13 @@ pub(super) fn observe<A: Application>(
     if !spec.checks_reads {
         return Ok(());
     }
-    check_answers(seen, history)?;
+    check_answers(spec, seen, history)?;
     if is_deposed(seen, history) {
         let read = Input::Request(Request::Read { id: RequestId(0) });
-        let (_, effects) = seen.before.stepped(read, seen.node_after.now, &[]);
+        let (after, effects) = seen.before.stepped(read, seen.node_after.now, &[]);
         let is_ready = |effect: &_| matches!(effect, Effect::Notify { notice: Notice::ReadReady { .. }, .. });
-        ensure(!effects.iter().any(is_ready), LEASES_END_IN_TIME)?;
+        let is_held = after.held_reads().any(|(id, _)| id == RequestId(0));
+        ensure(!is_held && !effects.iter().any(is_ready), LEASES_END_IN_TIME)?;
     }
     check_campaigns(seen, &mut history.reads)?;
     let is_refused = notices(seen).any(|notice| matches!(notice, Notice::Refused { .. }));
@@ -165,6 +171,7 @@ pub(super) fn observe<A: Application>(
 }
 
 fn check_answers<A: Application>(
+    spec: &RaftSpec<A>,
     seen: &RaftObservation<'_, A>,
     history: &mut HistoryOf<A>,
 ) -> Result<(), &'static str> {
@@ -181,21 +188,35 @@ fn check_answers<A: Application>(
         Event::Crashed | Event::WrongStart { .. } => reads.open.retain(|(of, ..)| *of != node),
         _ => {}
     }
+    let check_confirmation = |reads: &ReadHistory, open: Open, index: Index| {
+        let Open::Read(earlier, led, round) = open else { return Err(ANSWERED_ONCE) };
+        ensure((earlier..=committed).contains(&index), READS_ARE_FRESH)?;
+        ensure(term >= led, READS_BY_LATEST_LEADER)?;
+        let is_confirmed = match seen.event {
+            Event::Received { message: Message::ReadIndexReply { index: confirmed, .. }, .. } => {
+                index >= *confirmed
+            }
+            _ => is_confirmed(seen.after, round, seen.node_after.now, reads.given_up.contains(&term)),
+        };
+        ensure(is_confirmed, READS_NEED_QUORUM)
+    };
+    // A read is confirmed when the node begins to hold it, or when the node answers it without holding it.
+    for (id, index) in seen.after.held_reads().filter(|read| !seen.before.held_reads().any(|it| it == *read))
+    {
+        let open = reads.end(node, id)?;
+        check_confirmation(reads, open, index)?;
+        reads.begin(node, id, Open::HeldRead(index));
+    }
+    let mut applied = seen.applied_before;
     for notice in notices(seen) {
+        applied = applied.max(spec.applied_index(notice).unwrap_or(0));
         match notice {
             Notice::ReadReady { id, index } => {
-                let Open::Read(earlier, led, round) = reads.end(node, *id)? else {
-                    return Err(ANSWERED_ONCE);
-                };
-                ensure((earlier..=committed).contains(index), READS_ARE_FRESH)?;
-                ensure(term >= led, READS_BY_LATEST_LEADER)?;
-                let is_confirmed = match seen.event {
-                    Event::Received { message: Message::ReadIndexReply { index: confirmed, .. }, .. } => {
-                        index >= confirmed
-                    }
-                    _ => is_confirmed(seen.after, round, seen.node_after.now, reads.given_up.contains(&term)),
-                };
-                ensure(is_confirmed, READS_NEED_QUORUM)?;
+                match reads.end(node, *id)? {
+                    Open::HeldRead(confirmed) => ensure(*index == confirmed, READS_ARE_FRESH)?,
+                    open => check_confirmation(reads, open, *index)?,
+                }
+                ensure(index.0 <= applied, READS_FOLLOW_ENTRIES)?;
             }
             Notice::Transferred { id } => {
                 let Open::Transfer(to) = reads.end(node, *id)? else { return Err(ANSWERED_ONCE) };
@@ -206,7 +227,11 @@ fn check_answers<A: Application>(
         }
     }
     let will_end = |open: &Open| {
-        let timer = if matches!(open, Open::Read(..)) { Timer::Read } else { Timer::Transfer };
+        let timer = match open {
+            Open::Read(..) => Timer::Read,
+            Open::HeldRead(_) => Timer::Delivery,
+            Open::Transfer(_) => Timer::Transfer,
+        };
         seen.node_after.ledger.timers().iter().any(|(set, _)| set == timer)
     };
     ensure(reads.open.iter().all(|(of, _, open)| *of != node || will_end(open)), ANSWERED_ONCE)

@@ -4,8 +4,8 @@ use quorate::Payload;
 use quorate::durable::Record;
 use quorate::quorum::{SlotSet, majority};
 use quorate::raft::{
-    Cell, Entry, EntryPayload, LOG, MemberChange, MemberInfo, Membership, Message, Notice, Outcome, Position,
-    Raft, Request, Role, Status, Timer,
+    Cell, Entry, EntryPayload, Fate, LOG, MemberChange, MemberInfo, Membership, Message, Notice, Outcome,
+    Position, Raft, Request, Role, Status, Timer,
 };
 
 use super::{Application, RaftOf, RaftSpec};
@@ -18,6 +18,7 @@ pub(super) fn show<A: Application>(spec: &RaftSpec<A>, shown: &Shown<'_, RaftSpe
         Shown::Timer(Timer::Heartbeat) => "heartbeat".to_owned(),
         Shown::Timer(Timer::Probe) => "probe".to_owned(),
         Shown::Timer(Timer::Read) | Shown::Request(Request::Read { .. }) => "read".to_owned(),
+        Shown::Timer(Timer::Delivery) => "delivery".to_owned(),
         Shown::Timer(Timer::Transfer) => "transfer".to_owned(),
         Shown::Request(Request::TransferLeadership { to, .. }) => {
             format!("transfer the leadership to {to}")
@@ -195,6 +196,14 @@ fn notice<A: Application>(application: &A, notice: &Notice<A::Command>) -> Strin
             format!("{peer} acknowledged up to {acknowledged} and has {left} left")
         }
         Notice::ReadReady { index, .. } => format!("read at {index}"),
+        Notice::Settled { outcome: Fate::Committed { index }, .. } => {
+            format!("settled: committed at {index}")
+        }
+        Notice::Settled { outcome: Fate::Partial { index, commands }, .. } => {
+            format!("settled: only {commands} committed at {index}")
+        }
+        Notice::Settled { outcome: Fate::Lost, .. } => "settled: lost".to_owned(),
+        Notice::Settled { outcome: Fate::Unknown, .. } => "settled: unknown".to_owned(),
         Notice::Transferred { .. } => "transferred".to_owned(),
         Notice::SnapshotSaved { .. } => "saved a chunk of the snapshot".to_owned(),
         Notice::Restore { snapshot } => format!("restore the snapshot up to {}", position(snapshot.last)),

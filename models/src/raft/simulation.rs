@@ -256,6 +256,7 @@ impl Simulated for RaftSpec {
         match timer {
             Timer::Heartbeat | Timer::Probe => Delay::exactly(self.config.heartbeat_interval),
             Timer::Disk => Delay::exactly(self.config.disk_timeout),
+            Timer::Delivery => Delay::exactly(self.config.disk_timeout.max(self.config.election_timeout.max)),
             Timer::Read | Timer::Transfer => Delay::exactly(self.config.election_timeout.max),
             _ => self.config.election_timeout,
         }

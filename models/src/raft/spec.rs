@@ -17,8 +17,8 @@ use super::history::CommittedEntry;
 use super::late_replies::{is_redundant_reply, is_stale_reply, lose_spare_vote};
 use super::liveness;
 use super::{
-    Application, Call, HistoryOf, NoApplication, RaftOf, foreign, induction, lagging, member_properties,
-    members, mistakes, outages, properties, reads, snapshots,
+    Application, Call, HistoryOf, NoApplication, RaftOf, fates, foreign, induction, lagging,
+    member_properties, members, mistakes, outages, properties, reads, snapshots,
 };
 use super::{application::has_state, render};
 use crate::waivers;
@@ -291,6 +291,7 @@ impl<A: Application> Spec for RaftSpec<A> {
         mistakes::observe(seen)?;
         properties::observe(&self.application, seen, history)?;
         reads::observe(self, seen, history)?;
+        fates::observe(self, seen, history)?;
         if self.changes_members() {
             member_properties::observe(seen, history)?;
         }
@@ -306,6 +307,7 @@ impl<A: Application> Spec for RaftSpec<A> {
         all.extend(mistakes::properties(self));
         all.extend(members::properties(self));
         all.extend(reads::properties(self));
+        all.extend(fates::properties());
         if self.changes_members() {
             all.extend(member_properties::properties());
         }
@@ -448,13 +450,13 @@ impl<A: Application> Spec for RaftSpec<A> {
         if self.has_clocks { &[1] } else { &[] }
     }
 
-    /// The disk timer may fire only in worlds that opt in, by making `disk_timeout` as short as an election
-    /// timeout.
+    /// The timers that last `disk_timeout` may fire only in worlds that opt in, by making it as short as an
+    /// election timeout.
     fn can_expire(&self, _: NodeId, timer: &Timer) -> bool {
         match timer {
             Timer::Heartbeat => self.has_heartbeats,
             Timer::Probe => self.has_probes,
-            Timer::Disk => self.config.disk_timeout <= self.config.election_timeout.max,
+            Timer::Disk | Timer::Delivery => self.config.disk_timeout <= self.config.election_timeout.max,
             _ => true,
         }
     }

@@ -59,12 +59,15 @@ impl<T: Copy + Ord> Timers<T> {
     /// Sets a timer. Replaces the due time if the timer is already set.
     #[inline]
     pub fn set(&mut self, timer: T, due: Time) {
-        // Fast path: if the list is empty or `timer` sorts after all others, pushing it keeps the list sorted.
+        // Fast path: the last timer needs no search, and pushing one that sorts after it keeps the list sorted.
         if let TimerSet::List(list) = &mut self.0
             && list.len() < INLINE
-            && list.last().is_none_or(|(last, _)| *last < timer)
         {
-            return list.push((timer, due));
+            match list.last_mut() {
+                Some((last, slot)) if *last == timer => return *slot = due,
+                Some((last, _)) if *last > timer => {}
+                _ => return list.push((timer, due)),
+            }
         }
         self.insert_sorted(timer, due);
     }

@@ -34,6 +34,8 @@ pub enum Timer {
     Read,
     /// A leadership transfer has not ended in time, or the wait after a failed one is over.
     Transfer,
+    /// The oldest confirmed read still waits for its entries to be delivered to the application.
+    Delivery,
 }
 
 /// A request of the application.
@@ -43,9 +45,11 @@ pub enum Timer {
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 #[non_exhaustive]
 pub enum Request<C> {
-    /// Append these commands to the log: all of them, consecutively, or none.
+    /// Append these commands to the leader's log: all of them, consecutively, or none. If the leader changes, only
+    /// [the first of them](Fate::Partial) may commit, so put what must be atomic into one command.
     ///
-    /// Answered once, with the same `id`: [`Notice::Accepted`] or [`Notice::Refused`].
+    /// Ends with one [`Notice::Settled`] or one [`Notice::Refused`], with the same `id`. [`Notice::Accepted`] comes
+    /// before `Settled`, and can be ignored.
     Propose {
         /// Correlates the reply.
         id: RequestId,
@@ -87,6 +91,8 @@ pub enum Request<C> {
     /// [joint](super::Membership::is_joint).
     ///
     /// Answered once, with the same `id`: [`Notice::Accepted`], with the index of the first entry, or [`Notice::Refused`].
+    /// After `Accepted`, [`Notice::Settled`] reports the fate of that first entry. If the entry is committed, the
+    /// rest of the change may still be in progress.
     ChangeMembers {
         /// Correlates the reply.
         id: RequestId,
@@ -106,6 +112,10 @@ pub enum Request<C> {
     ///
     /// Answered once, with the same `id`: [`Notice::ReadReady`], or [`Notice::Refused`] with [`Refusal::NotLeader`] (no leader
     /// is known, or it has changed), [`Refusal::Full`] or [`Refusal::TimedOut`]. A refused read may be repeated on any member.
+    ///
+    /// `ReadReady` waits for the entries that the read must see, and so for the fsync that their
+    /// [`Notice::Committed`] waits for. The read times out if this node makes no progress on that for
+    /// [`disk_timeout`](super::Config::disk_timeout), or for the longest election timeout if that is longer.
     Read {
         /// Correlates the reply.
         id: RequestId,
@@ -129,10 +139,8 @@ pub enum Request<C> {
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 #[non_exhaustive]
 pub enum Notice<C> {
-    /// The proposal `id` is in the log, but not committed yet. It is committed once [`Notice::Committed`] has
-    /// an entry of this term at this index. It is lost if another term is committed at that index, or a later
-    /// term at an earlier index. Check for both, because a new leader's log may be shorter, and then nothing
-    /// is committed at this index while the cluster is idle.
+    /// The proposal `id` is in the log, but not committed yet. [`Notice::Settled`] will report what becomes of
+    /// it.
     Accepted {
         /// The request.
         id: RequestId,
@@ -223,7 +231,8 @@ pub enum Notice<C> {
         /// The reason.
         reason: Rejection,
     },
-    /// The answer to [`Request::Read`]: the application may answer from its state once it has applied `index`.
+    /// The answer to [`Request::Read`]: the application has received all entries up to `index`, in
+    /// [`Notice::Committed`] or in a snapshot. If it applies entries as they arrive, it may answer from its state now.
     ReadReady {
         /// The request.
         id: RequestId,
@@ -242,6 +251,48 @@ pub enum Notice<C> {
         /// The follower.
         peer: NodeId,
     },
+    /// The fate of the request `id`, which was [accepted](Notice::Accepted). Each accepted request is settled
+    /// once, in the order of acceptance. If commands are committed, this notice comes after the
+    /// [`Notice::Committed`] that has them, or after the application has restored a snapshot that contains them.
+    ///
+    /// Like `Committed`, the notice waits for the node's earlier writes, so it is delayed while the disk hangs.
+    /// A node forgets its requests when it restarts. Treat those that were not settled as [`Fate::Unknown`].
+    Settled {
+        /// The request.
+        id: RequestId,
+        /// What has become of it.
+        outcome: Fate,
+    },
+}
+
+/// What has become of an accepted proposal. See [`Notice::Settled`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[allow(clippy::exhaustive_enums, reason = "an application must handle every fate")]
+pub enum Fate {
+    /// All commands are committed.
+    Committed {
+        /// The index of the first command. The others follow it.
+        index: Index,
+    },
+    /// The first commands are committed, and the others never will be, because the next leader had received only
+    /// a part of the proposal. This cannot happen to a proposal of one command.
+    Partial {
+        /// The index of the first command.
+        index: Index,
+        /// How many commands are committed: at least one, and not all.
+        commands: u64,
+    },
+    /// No command is committed, and none ever will be. It is safe to propose them again.
+    Lost,
+    /// This node cannot tell. The commands may be committed, now or later, so proposing them again may apply them
+    /// twice.
+    ///
+    /// Either the node has received a snapshot in place of the entries, or it has not learnt their fate in time,
+    /// for example because it is cut off. It waits for four times [`disk_timeout`](super::Config::disk_timeout),
+    /// which is 12 s by default, or for four of the longest election timeouts if that is longer.
+    Unknown,
 }
 
 /// Why a request was refused.
@@ -262,7 +313,8 @@ pub enum Refusal {
         /// The largest command, or chunk of a snapshot, that is accepted, in bytes.
         limit: usize,
     },
-    /// Backpressure: too many entries or bytes are uncommitted, or too many reads are pending. Try again later.
+    /// Backpressure: too many entries or bytes are uncommitted, too many proposals are not settled, or too many reads
+    /// are pending. Try again later.
     Full,
     /// The proposal contains no command.
     Empty,
@@ -280,7 +332,8 @@ pub enum Refusal {
     Transferring,
     /// The target of a transfer is not a voter.
     NotAVoter,
-    /// A read was not confirmed in time, or the target of a transfer was not elected in time. It may still be elected.
+    /// A read was not confirmed in time, or its entries were not delivered in time. Or the target of a transfer was
+    /// not elected in time, although it may still be.
     TimedOut,
     /// A command would not read back as it was written. Change its type or its encoding.
     Unreadable,

@@ -33,6 +33,7 @@ impl LeaderSession {
 }
 
 impl<C: Payload> Raft<C> {
+    #[inline]
     pub(super) fn on_append_entries(
         &mut self,
         leader: LeaderSession,
@@ -105,6 +106,7 @@ impl<C: Payload> Raft<C> {
     /// Handles a leader's announcement of a new commit index. The message may be late, and our disk may have
     /// lost entries since it was sent. So we accept it only if we have the committed entry, which implies
     /// that our log equals the leader's up to there.
+    #[inline]
     pub(super) fn on_commit(
         &mut self,
         from: NodeId,
@@ -122,7 +124,7 @@ impl<C: Payload> Raft<C> {
     /// Validates a message from a leader, becomes its follower, and restarts the election timer. Returns the
     /// index of the last of `entries`, or `None` if the message must be ignored. If the sender's term is
     /// older than ours, replies with `stale`.
-    #[inline]
+    #[inline(always)]
     pub(super) fn follow_sender(
         &mut self,
         leader: LeaderSession,
@@ -151,7 +153,9 @@ impl<C: Payload> Raft<C> {
             return None;
         }
         let newer = term > self.term;
-        self.become_follower(term, Some(from), cx);
+        if newer || self.leader() != Some(from) {
+            self.become_follower(term, Some(from), cx);
+        }
         if newer {
             self.persist_hard_state(cx);
         }
@@ -216,6 +220,7 @@ impl<C: Payload> Raft<C> {
     }
 
     /// Writes `entries` from index `first` on, after truncating the conflicting entries there.
+    #[inline]
     fn truncate_and_append(&mut self, first: Index, entries: Entries<C>, cx: &mut impl Context<Self>) {
         let members = self.log.memberships().latest_index();
         if first <= self.last().index {
@@ -232,11 +237,12 @@ impl<C: Payload> Raft<C> {
 
 /// The index of the last of `entries`; `None` if their terms or indices are invalid.
 fn validated_last_index<C>(term: Term, prev: Position, entries: &[Entry<C>]) -> Option<Index> {
-    let ascend = |before: Term, entry: &Entry<C>| (before <= entry.term).then_some(entry.term);
+    let ascend = |before: Term, entry: &Entry<C>| {
+        (before <= entry.term && !matches!(entry.payload, EntryPayload::Chunk(_))).then_some(entry.term)
+    };
     let ordered = entries.iter().try_fold(prev.term, ascend).is_some_and(|last| last <= term);
     let starts = (prev.index.0 == 0) == (prev.term.0 == 0);
-    let is_valid = |entry: &Entry<C>| entry.term.0 > 0 && !matches!(entry.payload, EntryPayload::Chunk(_));
-    let begun = entries.iter().all(is_valid);
+    let begun = entries.first().is_none_or(|first| first.term.0 > 0);
     let end = prev.index.0.checked_add(entries.len() as u64).filter(|end| *end < u64::MAX)?;
     (ordered && starts && begun).then_some(Index(end))
 }

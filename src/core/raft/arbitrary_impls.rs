@@ -184,7 +184,7 @@ impl<C: Payload> Raft<C> {
         let received = |message| Input::Message { from, message };
         Ok(match u.int_in_range(0..=9)? {
             0 => Input::Start,
-            1 => Input::Timer(*u.choose(&[Timer::Read, Timer::Transfer])?),
+            1 => Input::Timer(*u.choose(&[Timer::Read, Timer::Transfer, Timer::Delivery])?),
             2 => Input::Request(Request::TransferLeadership { id, to: from }),
             3 => received(Message::TimeoutNow { term }),
             4 => received(Message::ReadIndex { term, batch }),

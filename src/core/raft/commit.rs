@@ -1,11 +1,14 @@
 //! The commit rule, and the delivery of committed entries to the application in order (paper, 5.3 and 5.4.2).
 
-use super::{Entries, Entry, Index, LOG, Message, Notice, Payload, Position, Raft, Rejection, Role, reject};
+use super::{
+    Entries, Entry, Index, LOG, Message, Notice, Payload, Position, Raft, Rejection, Role, Term, reject,
+};
 use crate::machine::Context;
 
 impl<C: Payload> Raft<C> {
     /// The leader's commit rule: an entry of its own term that is durable on a quorum is committed, and with it all
     /// entries before it. Returns whether the commit index advanced.
+    #[inline]
     pub(super) fn advance_commit(&mut self, cx: &mut impl Context<Self>) -> bool {
         if self.commit == self.last().index {
             return false;
@@ -20,14 +23,16 @@ impl<C: Payload> Raft<C> {
         true
     }
 
-    /// The last index that is durable on a quorum.
+    /// The last index that is durable on a quorum, or the commit index if that is higher.
+    #[inline]
     fn quorum_match(&self) -> Option<Index> {
         let Role::Leader(leader) = &self.role else { return None };
         let matched = |slot: usize| leader.progress.get(slot).map_or(Index(0), |progress| progress.matched);
-        Some(self.membership().reached_by_quorum(matched))
+        Some(self.membership().reached_by_quorum(self.commit, matched))
     }
 
     /// Raises the commit index to `index`, but not past the end of the log. It never falls.
+    #[inline]
     pub(super) fn commit_up_to(&mut self, index: Index, cx: &mut impl Context<Self>) {
         let index = index.min(self.last().index);
         if index <= self.commit {
@@ -49,17 +54,17 @@ impl<C: Payload> Raft<C> {
     /// Sends the peer at `slot` the new commit index, capped at what the peer has acknowledged. There is no
     /// retry, because the next heartbeat carries the index too. The entry is already durable on a quorum, so
     /// the message need not wait for our fsync.
+    #[inline]
     pub(super) fn announce_commit(&mut self, slot: usize, cx: &mut impl Context<Self>) {
-        let commit = self.commit;
-        let uninformed = self.peer_mut(slot).filter(|(_, progress)| progress.commit_sent < commit);
-        let Some(matched) = uninformed.map(|(_, progress)| progress.matched) else { return };
-        let (term, index) = (self.term, self.commit.min(matched));
+        let Some(peer) = self.peers().get(slot) else { return };
+        let (term, index) = (self.term, self.commit.min(peer.matched));
+        if index <= peer.commit_sent {
+            return;
+        }
         // If the peer's last entry has been compacted, we no longer know its term. Skip the message: the peer
         // is far behind, and a later append will carry the commit index.
         let Some(term_there) = self.log.term_at(index) else { return };
-        if let Some((to, progress)) = self.peer_mut(slot)
-            && index > progress.commit_sent
-        {
+        if let Some((to, progress)) = self.peer_mut(slot) {
             progress.commit_sent = index;
             let committed = Position { term: term_there, index };
             cx.send_immediate(to, Message::Commit { term, committed });
@@ -88,11 +93,22 @@ impl<C: Payload> Raft<C> {
         }
     }
 
+    #[inline(always)]
     fn deliver(&mut self, first: Index, entries: Entries<C>, cx: &mut impl Context<Self>) {
         self.applying = Index(self.applying.0.saturating_add(entries.len() as u64));
+        let term = entries.last().map_or(Term(0), |entry| entry.term);
         // `notify` waits until the entries are on our own disk. Otherwise the application could durably apply
         // an entry that our log then loses in a crash, and recovery would fail.
         cx.notify(Notice::Committed { first, entries });
+        self.on_delivered(Position { term, index: self.applying }, cx);
+    }
+
+    /// Continues the proposals and reads that wait for the entries up to `last`, which we have just delivered or
+    /// the application has just restored.
+    #[inline]
+    pub(super) fn on_delivered(&mut self, last: Position, cx: &mut impl Context<Self>) {
+        self.settle(last, cx);
+        self.send_marker(cx);
     }
 
     /// Handles entries that were read from disk: for the application, for a peer, or for both.

@@ -67,6 +67,7 @@ pub struct Config {
     /// The most unacknowledged bytes of commands or chunks to one follower. One message may always be sent.
     pub max_inflight_bytes: usize,
     /// The most entries that may be uncommitted, or missing on the leader's own disk, before a proposal is refused.
+    /// It also limits the proposals that are not [settled](super::Notice::Settled).
     pub max_uncommitted_entries: usize,
     /// The most bytes of commands that may be uncommitted, or missing on the leader's own disk, before a proposal is
     /// refused. One proposal is always accepted.

@@ -15,6 +15,7 @@ use crate::time::Delay;
 impl<C: Payload> Raft<C> {
     /// Whether our disk is holding up the cluster: either a peer waits for us to read from it, or a quorum of
     /// other voters has stored more of the log than we have.
+    #[inline(always)]
     pub(super) fn is_disk_lagging(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         if leader.awaits_read() {
@@ -25,11 +26,12 @@ impl<C: Payload> Raft<C> {
         let mut ahead = SlotSet::EMPTY;
         let others = leader.progress.iter().enumerate().filter(|(_, other)| other.matched > own.matched);
         others.for_each(|(slot, _)| ahead.insert(slot));
-        self.membership().is_quorum(ahead)
+        !ahead.is_empty() && self.membership().is_quorum(ahead)
     }
 
     /// Starts or cancels the disk timer, so that it runs while our disk lags. `finished` means that the disk
     /// has just completed a write or a read, which restarts the timer.
+    #[inline(always)]
     pub(super) fn watch_disk(&mut self, finished: bool, cx: &mut impl Context<Self>) {
         let lags = self.is_disk_lagging();
         let Role::Leader(leader) = &mut self.role else { return };

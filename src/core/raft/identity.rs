@@ -23,6 +23,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
 
+use super::append::LeaderSession;
 use super::{
     Cell, EntryPayload, LINEAGE, Message, Payload, Position, Raft, Rejection, Role, StoreId, Term, reject,
 };
@@ -249,6 +250,7 @@ impl<C: Payload> Raft<C> {
 
     /// The upper half of the store id of the member at `slot`, to be combined with the `session` field of a
     /// message to it.
+    #[inline]
     pub(super) fn address_of(&self, slot: usize) -> u64 {
         let member = self.membership().members().get(slot);
         member
@@ -256,14 +258,34 @@ impl<C: Payload> Raft<C> {
             .map_or(0, |store| store.0 & STORE_BITS)
     }
 
+    #[inline]
     pub(crate) fn is_for_other_store(&self, message: &Message<C>) -> bool {
-        message.addressee().is_some_and(|bits| bits != 0 && bits != self.own_store().0 & STORE_BITS)
+        message.addressee().is_some_and(|bits| is_other_store(bits, self.own_store()))
+    }
+
+    /// The session of a message from a leader. `None` if we have rejected the message, because the leader
+    /// expects another store on this node.
+    #[inline]
+    pub(super) fn admit_leader(
+        &mut self,
+        from: NodeId,
+        term: Term,
+        session: u64,
+        cx: &mut impl Context<Self>,
+    ) -> Option<LeaderSession> {
+        let store = self.own_store();
+        if is_other_store(session & STORE_BITS, store) {
+            self.reject_leader(from, cx);
+            return None;
+        }
+        Some(LeaderSession { id: from, term, session, store })
     }
 
     /// Rejects a message from a leader that expects a different store on this node. The reply carries our
     /// store id, so that the leader reports the mismatch too. It has term 0 and acknowledges nothing, so it
     /// need not wait for an fsync.
-    pub(super) fn reject_leader(&mut self, from: NodeId, cx: &mut impl Context<Self>) {
+    #[cold]
+    fn reject_leader(&mut self, from: NodeId, cx: &mut impl Context<Self>) {
         self.lineage.report(from, Rejection::OtherCluster);
         self.emit_lineage(cx);
         let (store, promise) = (self.own_store(), Duration::ZERO);
@@ -331,4 +353,9 @@ impl<C: Payload> Raft<C> {
             self.emit_lineage(cx);
         }
     }
+}
+
+/// Whether `addressee`, the store bits of a leader's session, names a store other than `own`. Zero names none.
+const fn is_other_store(addressee: u64, own: StoreId) -> bool {
+    addressee != 0 && addressee != own.0 & STORE_BITS
 }

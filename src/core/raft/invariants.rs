@@ -117,7 +117,7 @@ crate::serial::deserialize_checked!(
     Raft<C: Payload> {
         me, config, first_members, identity_persisted, stores, term, vote, role, disk_hangs, log, commit, applying, pending_apply_read, gathered,
         reads, promise, handover, snapshots, log_repair, #[serde(default)] blocks_election, #[serde(default)] lineage,
-        #[serde(default)] has_yielded;
+        #[serde(default)] has_yielded, #[serde(default)] open_proposals, #[serde(default)] held;
         failed_campaigns, failed_transfers, barrier, layer
     }
     |node| node.config.validate(node.me), node.check()

@@ -42,6 +42,7 @@ impl Progress {
 impl<C: Payload> Raft<C> {
     /// Updates what we know about the lag of the peer at `slot`, after its reply `outcome` has been handled.
     /// `before` is its progress before that reply.
+    #[inline]
     pub(super) fn observe_outcome(
         &mut self,
         slot: usize,
@@ -55,6 +56,7 @@ impl<C: Payload> Raft<C> {
     }
 
     /// The progress of each member, by slot. Empty unless this node leads.
+    #[inline]
     pub(crate) fn peers(&self) -> &[Progress] {
         if let Role::Leader(leader) = &self.role { &leader.progress } else { &[] }
     }

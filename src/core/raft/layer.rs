@@ -1,5 +1,5 @@
-//! Hooks for the replica of a service (see `replicated.rs`), mostly for a state on disk. No other user of Raft
-//! needs them.
+//! Hooks for the replica of a service (see `replicated.rs`), mostly for a state on disk. An application of
+//! bare Raft needs none of them.
 
 use super::Index;
 #[cfg(feature = "wire")]
@@ -7,6 +7,9 @@ use super::{Mode, Payload, Raft, Role};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Layer {
+    /// Whether the machine that embeds Raft follows its proposals and reads by their indices. It applies
+    /// entries at its own pace and has its own deadlines, so we settle no proposal and hold no read for it.
+    pub(super) tracks_requests: bool,
     /// Whether the application's state is on disk. Such a replica has snapshots with and without a copy of
     /// the database, so a new snapshot may replace one that ends at the same index.
     pub(super) is_on_disk: bool,

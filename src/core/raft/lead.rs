@@ -99,6 +99,7 @@ impl Leader {
     /// Subtracts the entries up to `index`, which are now finished, from `unfinished_bytes`. `cached_bytes`
     /// is the size of those still in memory. For evicted entries we only know the total of each eviction, so
     /// we subtract it when its last entry finishes.
+    #[inline]
     fn reduce_unfinished_bytes(&mut self, index: Index, cached_bytes: usize) {
         let mut bytes = cached_bytes;
         while let Some((at, evicted)) = self.evicted_unfinished.front().copied()
@@ -238,6 +239,7 @@ impl<C: Payload> Raft<C> {
 
     /// Sends ourselves an acknowledgement of our whole log. It arrives once the log is durable, so our own
     /// copy counts towards a commit only after its fsync (thesis, 10.2.1).
+    #[inline]
     pub(super) fn acknowledge_own_log(&self, cx: &mut impl Context<Self>) {
         let (term, store, outcome) = (self.term, self.own_store(), Outcome::Matched(self.last().index));
         cx.send(self.me, Message::AppendEntriesReply { term, session: 0, store, outcome });
@@ -264,6 +266,7 @@ impl<C: Payload> Raft<C> {
     /// The last *finished* index: it is committed, and also on our own disk if we appended it in this term.
     /// The limits on uncommitted proposals count all entries after it. If they counted from the commit index,
     /// a leader whose disk hangs would accept proposals without bound, because its followers can commit them.
+    #[inline]
     pub(super) fn finished(&self) -> Index {
         // Use our own `next` and not `matched`, which starts at 0. `next` starts after the entries of earlier
         // terms, so those need not wait for our disk.
@@ -271,6 +274,7 @@ impl<C: Payload> Raft<C> {
     }
 
     /// The progress of the leader's own disk. `None` if this node does not lead, or is no longer a member.
+    #[inline]
     pub(super) fn own_progress(&self) -> Option<&Progress> {
         let Role::Leader(leader) = &self.role else { return None };
         leader.own_slot.and_then(|slot| leader.progress.get(slot))
@@ -278,6 +282,7 @@ impl<C: Payload> Raft<C> {
 
     /// Subtracts the newly finished entries from `unfinished_bytes`. `earlier` is the previous value of
     /// `finished`.
+    #[inline(always)]
     pub(super) fn release_finished(&mut self, earlier: Index) {
         let finished = self.finished();
         if finished > earlier
@@ -335,9 +340,17 @@ impl<C: Payload> Raft<C> {
 
     /// Sends the peer at `slot` the entries that it lacks, as far as flow control allows. Returns whether anything was
     /// sent.
+    #[inline]
     pub(super) fn send_entries(&mut self, slot: usize, cx: &mut impl Context<Self>) -> bool {
+        // Most calls find nothing to send, so keep that test apart from the loop, which is not inlined.
+        self.next_to_send(slot).is_some_and(|next| self.send_entries_from(slot, next, cx))
+    }
+
+    #[inline(never)]
+    fn send_entries_from(&mut self, slot: usize, first: Index, cx: &mut impl Context<Self>) -> bool {
         let mut sent = false;
-        while let Some(next) = self.next_to_send(slot) {
+        let mut unsent = Some(first);
+        while let Some(next) = unsent {
             if self.needs_snapshot(slot, next) {
                 self.read_chunk_for_peer(slot, cx);
                 break;
@@ -352,6 +365,7 @@ impl<C: Payload> Raft<C> {
             }
             self.send_append(slot, before(next), batch, cx);
             sent = true;
+            unsent = self.next_to_send(slot);
         }
         sent
     }
@@ -399,7 +413,7 @@ impl<C: Payload> Raft<C> {
         cx.send_immediate(to, Message::Heartbeat { term, session, round, acknowledged, commit });
     }
 
-    #[inline]
+    #[inline(always)]
     fn send_append(
         &mut self,
         slot: usize,
@@ -466,6 +480,7 @@ impl<C: Payload> Raft<C> {
 
     /// Handles what any reply tells us: we step down if its term is newer, and otherwise note for
     /// check-quorum that the peer is alive.
+    #[inline]
     fn observe_reply(&mut self, slot: usize, term: Term, cx: &mut impl Context<Self>) {
         self.observe_term(term, cx);
         if let Role::Leader(leader) = &mut self.role
@@ -498,6 +513,7 @@ impl<C: Payload> Raft<C> {
         }
     }
 
+    #[inline]
     pub(super) fn on_append_entries_reply(
         &mut self,
         slot: usize,
@@ -536,7 +552,7 @@ impl<C: Payload> Raft<C> {
         self.continue_barrier(cx);
     }
 
-    #[inline]
+    #[inline(always)]
     fn on_matched(&mut self, slot: usize, index: Index, cx: &mut impl Context<Self>) {
         let finished = self.finished();
         if let Some(progress) = self.progress_mut(slot) {
@@ -551,8 +567,11 @@ impl<C: Payload> Raft<C> {
         let is_due = !self.gathered.is_empty() && !self.is_change_due() && !self.is_busy();
         let appended = is_due && self.append_gathered(cx);
         let slots = if advanced || appended { 0..self.members_len() } else { slot..slot + 1 };
-        for slot in slots {
-            self.retire_if_done(slot, cx);
+        let (own, voters) = (self.own_slot(), self.membership().voters());
+        for slot in slots.filter(|slot| Some(*slot) != own) {
+            if !voters.contains(slot) {
+                self.retire_if_done(slot, cx);
+            }
             if !self.send_entries(slot, cx) && self.config.eager_commit {
                 self.announce_commit(slot, cx);
             }
@@ -605,6 +624,7 @@ impl<C: Payload> Raft<C> {
     }
 
     /// The id and the progress of the member at `slot`; `None` for the leader itself and for a retired member.
+    #[inline]
     pub(super) fn peer_mut(&mut self, slot: usize) -> Option<(NodeId, &mut Progress)> {
         let peer = self.membership().members().get(slot).map(|member| member.node);
         let peer = peer.filter(|peer| *peer != self.me)?;

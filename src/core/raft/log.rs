@@ -130,6 +130,10 @@ pub(super) struct Log<C> {
     /// ascending.
     term_starts: Vec<Position>,
     last: Position,
+    /// At least this many indices before the last one have its term, and none of them is before `start`. This
+    /// only speeds up `term_at`, so it may be too low, and equality ignores it.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    same_term: u64,
     memberships: Memberships,
 }
 
@@ -195,6 +199,7 @@ impl<C> Log<C> {
             evicted: start.index,
             term_starts: Vec::new(),
             last: start,
+            same_term: 0,
         }
     }
 
@@ -271,10 +276,14 @@ impl<C> Log<C> {
     }
 
     /// The term at `index`; 0 at 0; `None` past the end, and before the start.
+    #[inline]
     pub(super) fn term_at(&self, index: Index) -> Option<Term> {
-        if index >= self.last.index {
-            return (index == self.last.index).then_some(self.last.term);
-        }
+        let behind = self.last.index.0.checked_sub(index.0)?;
+        if behind <= self.same_term { Some(self.last.term) } else { self.earlier_term_at(index) }
+    }
+
+    /// As `term_at`, for an index before the last one.
+    fn earlier_term_at(&self, index: Index) -> Option<Term> {
         if index > self.evicted {
             return self.get(index).map(|entry| entry.term);
         }
@@ -307,12 +316,14 @@ impl<C> Log<C> {
 
 impl<C: Payload> Log<C> {
     /// The bytes of the entries in memory that are after `from`, up to `upto`.
+    #[inline]
     pub(super) fn cached_bytes(&self, from: Index, upto: Index) -> usize {
         if from >= upto {
             return 0;
         }
         // Fast path: usually the range starts in the newest run.
         let first = match self.runs.back() {
+            Some(newest) if newest.before == from && upto >= self.last.index => return newest.bytes,
             Some(newest) if newest.before <= from => self.runs.len() - 1,
             _ => self.runs.partition_point(|run| run.end() <= from),
         };
@@ -329,7 +340,7 @@ impl<C: Payload> Log<C> {
     }
 
     /// The entries in memory from `from` to `upto`, as many as fit one append message.
-    #[inline]
+    #[inline(always)]
     pub(super) fn batch(&self, from: Index, upto: Index, config: &Config) -> Batch<C> {
         let wanted = usize::try_from(upto.0.saturating_add(1).saturating_sub(from.0)).unwrap_or(usize::MAX);
         // Fast path: usually the caller wants exactly one whole run. Share it without visiting each entry to
@@ -339,7 +350,8 @@ impl<C: Payload> Log<C> {
         if let Some(run) = newest.or_else(older)
             && run.entries.len() == wanted.min(config.max_append_entries)
             && run.bytes <= config.max_append_bytes
-            && run.entries.iter().all(|entry| entry.members_bytes() == 0)
+            && (self.memberships.latest_index() <= run.before
+                || run.entries.iter().all(|entry| entry.members_bytes() == 0))
         {
             return Batch { entries: run.entries.clone(), bytes: run.bytes };
         }
@@ -361,20 +373,26 @@ impl<C: Payload> Log<C> {
     }
 
     /// Appends entries.
+    #[inline]
     pub(super) fn push(&mut self, entries: Entries<C>) {
         let Some(last) = entries.last() else { return };
         let before = self.last.index;
-        let end = before.0.saturating_add(entries.len() as u64);
-        self.last = Position { term: last.term, index: Index(end) };
-        self.memberships.append(before, &entries);
+        let count = entries.len() as u64;
+        self.same_term = if last.term == self.last.term { self.same_term.saturating_add(count) } else { 0 };
+        self.last = Position { term: last.term, index: Index(before.0.saturating_add(count)) };
+        if entries.iter().any(|entry| entry.command().is_none()) {
+            self.memberships.append(before, &entries);
+        }
         self.push_run(before, entries);
     }
 
+    #[inline]
     fn push_run(&mut self, before: Index, entries: Entries<C>) {
         let run = self.count_run(before, entries);
         self.runs.push_back(run);
     }
 
+    #[inline]
     fn count_run(&mut self, before: Index, entries: Entries<C>) -> CachedRun<C> {
         let bytes = total_bytes(entries.iter());
         self.cached = self.cached.saturating_add(entries.len());
@@ -404,6 +422,7 @@ impl<C: Payload> Log<C> {
         }
         self.evicted = self.evicted.max(start.index);
         self.start = start;
+        self.same_term = self.same_term.min(self.last.index.0.saturating_sub(start.index.0));
     }
 
     /// Removes all entries from `from` on. None of them may be committed.
@@ -425,6 +444,7 @@ impl<C: Payload> Log<C> {
             self.term_starts.truncate(kept);
         }
         self.last = Position { term, index: last };
+        self.same_term = 0;
         self.memberships.truncate(last);
     }
 
@@ -436,10 +456,15 @@ impl<C: Payload> Log<C> {
     ///
     /// Evicting part of a run copies the rest of it. Freeing a quarter of the cache at a time makes that copy
     /// rare, whereas evicting just enough would cause one with every append.
+    #[inline]
     pub(super) fn evict(&mut self, config: &Config) {
-        if self.is_within_limits(config) {
-            return;
+        if !self.is_within_limits(config) {
+            self.evict_quarter(config);
         }
+    }
+
+    #[cold]
+    fn evict_quarter(&mut self, config: &Config) {
         let three_quarters = |limit: usize| limit - limit / 4;
         let entries_max = three_quarters(config.max_cached_entries);
         let bytes_max = three_quarters(config.max_cached_bytes);

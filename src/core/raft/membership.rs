@@ -29,9 +29,8 @@ mod log;
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::cmp::Ordering;
 use core::fmt;
-
-use smallvec::SmallVec;
 
 use super::{Index, Payload, Position, Raft, Role, StoreId};
 use crate::Run;
@@ -242,16 +241,33 @@ impl Membership {
         has_majority(members, self.old_voters) && has_majority(members, self.new_voters)
     }
 
-    /// The highest index that a quorum has reached. `reached` gives the index of the member at a slot.
-    pub(super) fn reached_by_quorum(&self, reached: impl Fn(usize) -> Index) -> Index {
-        let by_majority = |voters: SlotSet| {
-            let mut all: SmallVec<Index, 8> = voters.iter().map(&reached).collect();
-            all.sort_unstable();
-            let at = all.len().checked_sub(majority(all.len()));
-            at.and_then(|at| all.get(at)).copied().unwrap_or_default()
-        };
-        let new = by_majority(self.new_voters);
-        if self.is_joint() { new.min(by_majority(self.old_voters)) } else { new }
+    /// The highest index that a quorum has reached, or `floor` if that is higher. `reached` gives the index of
+    /// the member at a slot.
+    #[inline]
+    pub(super) fn reached_by_quorum(&self, floor: Index, reached: impl Fn(usize) -> Index) -> Index {
+        let new = reached_by_majority(self.new_voters, floor, &reached);
+        if self.is_joint() { new.min(reached_by_majority(self.old_voters, floor, &reached)) } else { new }
+    }
+}
+
+/// Raises `floor` to the next index of a voter for as long as a majority of `voters` is beyond it. Most
+/// acknowledgements commit nothing or one batch, so this takes one or two passes, which is cheaper than a sort.
+#[inline]
+fn reached_by_majority(voters: SlotSet, mut floor: Index, reached: &impl Fn(usize) -> Index) -> Index {
+    let needed = majority(voters.len());
+    loop {
+        let mut ahead = 0;
+        let mut lowest = Index(u64::MAX);
+        for index in voters.iter().map(reached).filter(|index| *index > floor) {
+            ahead += 1;
+            lowest = lowest.min(index);
+        }
+        // If exactly a majority is ahead, the voter at `lowest` is needed for it, so no later index qualifies.
+        match ahead.cmp(&needed) {
+            Ordering::Less => return floor,
+            Ordering::Equal => return lowest,
+            Ordering::Greater => floor = lowest,
+        }
     }
 }
 
@@ -271,6 +287,7 @@ impl<C: Payload> Raft<C> {
 
     /// Our own position in the list of members. `None` if we are not listed, or are listed with a different
     /// store id.
+    #[inline]
     pub(super) fn own_slot(&self) -> Option<usize> {
         if let Role::Leader(leader) = &self.role {
             return leader.own_slot();
@@ -290,6 +307,7 @@ impl<C: Payload> Raft<C> {
 
     /// The store id that the cluster has on record for the member `node` at `slot`. Only that store counts
     /// towards a quorum, because a different store of the same node may have forgotten its votes and entries.
+    #[inline]
     pub(super) fn recorded_store(&self, slot: usize, node: NodeId) -> Option<StoreId> {
         match self.log.memberships().latest() {
             Some(membership) => membership.members().get(slot).map(|member| member.store),
@@ -298,6 +316,7 @@ impl<C: Payload> Raft<C> {
     }
 
     /// Whether this node has a vote.
+    #[inline]
     pub(super) fn has_vote(&self) -> bool {
         self.own_slot().is_some_and(|slot| self.membership().voters().contains(slot))
     }

@@ -168,6 +168,7 @@ pub enum Message<C> {
         term: Term,
     },
     /// From a node to itself: a cell is durable. Used for cells that are written at most once between two starts.
+    /// With [`HARD_STATE`](super::HARD_STATE), it shows that the notices before it have left the node.
     ///
     /// Between two replicas of `on_raft`, it reports the level of the sender instead.
     Persisted {

@@ -24,7 +24,7 @@ pub(super) fn is_sendable<C: Payload>(command: &C, cx: &impl Context<Raft<C>>) -
 
 /// Sends an append. If its encoding is too long for the transport, splits it in halves until each part fits
 /// or has only one entry.
-#[inline]
+#[inline(always)]
 pub(super) fn send_append<C: Payload>(to: NodeId, append: Message<C>, cx: &mut impl Context<Raft<C>>) {
     let is_too_long = || cx.encoded_bytes(&|| append.clone()).is_some_and(|it| it > cx.max_message_bytes());
     if matches!(&append, Message::AppendEntries { entries, .. } if entries.len() > 1) && is_too_long() {

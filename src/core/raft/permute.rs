@@ -4,14 +4,15 @@ use alloc::sync::Arc;
 
 use super::membership::Memberships;
 use super::{
-    BatchId, Handover, Index, Membership, MembershipError, Outcome, Payload, Position, Raft, Rejection, Role,
-    SnapshotInfo, Status, StoreId, Stores, Term, Timer,
+    BatchId, Fate, Handover, Index, Membership, MembershipError, Outcome, Payload, Position, Raft, Rejection,
+    Role, SnapshotInfo, Status, StoreId, Stores, Term, Timer,
 };
 use crate::id::{Permutation, Permute, no_nodes_inside};
 use crate::quorum::SlotSet;
 
 no_nodes_inside!(
     BatchId,
+    Fate,
     Index,
     MembershipError,
     Outcome,
@@ -56,7 +57,9 @@ impl<C: Payload + Permute> Permute for Raft<C> {
         if let Some(stores) = &mut self.stores
             && !stores.is_symmetric()
         {
-            Arc::make_mut(stores).permute(by);
+            let mut renamed = Stores::clone(stores);
+            renamed.permute(by);
+            *stores = Arc::new(renamed.into());
         }
         match &mut self.role {
             Role::Registering { recorded_by, refused_by } => {

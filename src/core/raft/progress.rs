@@ -145,6 +145,7 @@ pub struct Inflight {
 }
 
 impl Inflight {
+    #[inline]
     pub(super) fn is_full(&self, config: &Config) -> bool {
         self.window.len() >= config.max_inflight_messages
             || (self.bytes >= config.max_inflight_bytes && !self.window.is_empty())
@@ -220,7 +221,7 @@ impl Progress {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn update_matched(&mut self, index: Index) {
         self.matched = self.matched.max(index);
         self.next = self.next.max(Index(self.matched.0.saturating_add(1)));
@@ -273,11 +274,13 @@ impl Progress {
 
     /// Whether the peer is in `Replicate` mode, and has been sent every entry up to `commit`. It may not have
     /// acknowledged them yet.
+    #[inline]
     pub(super) fn keeps_up(&self, commit: Index) -> bool {
         matches!(self.mode, Mode::Replicate(_)) && self.next > commit
     }
 
     /// Whether the peer has not answered all appends yet.
+    #[inline]
     pub(super) fn awaits_reply(&self) -> bool {
         match &self.mode {
             Mode::Probe { sent } => sent.is_some(),
@@ -303,6 +306,7 @@ impl Progress {
         self.next <= last || matches!(self.mode, Mode::Snapshot(_))
     }
 
+    #[inline]
     pub(super) fn can_send(&self, config: &Config) -> bool {
         match &self.mode {
             _ if self.is_retired => false,

@@ -17,6 +17,7 @@
 use alloc::vec::Vec;
 
 use super::oversize::is_sendable;
+use super::settle::OpenProposal;
 use super::{
     Commands, Entry, EntryPayload, Index, Message, Notice, Payload, Position, Progress, Raft, Refusal, Role,
     Term,
@@ -24,6 +25,7 @@ use super::{
 use crate::id::RequestId;
 use crate::machine::Context;
 use crate::machine::room::payload_room;
+use crate::time::Time;
 
 /// Proposals that have passed all checks, and wait to be appended as one batch. Empty unless we are the
 /// leader.
@@ -45,14 +47,20 @@ impl<C> Gathered<C> {
         self.proposals.is_empty()
     }
 
-    fn push(&mut self, id: RequestId, mut commands: Commands<C>, bytes: usize) {
+    #[inline(always)]
+    fn push(&mut self, id: RequestId, commands: Commands<C>, bytes: usize) {
         self.proposals.push((id, commands.len() as u64));
         self.bytes = self.bytes.saturating_add(bytes);
         // Fast path for the usual case of a single command.
-        match commands.pop() {
-            Some(command) if commands.is_empty() => self.commands.push(command),
-            last => self.commands.extend(commands.into_iter().chain(last)),
+        match commands.into_inner() {
+            Ok([command]) => self.commands.push(command),
+            Err(commands) => self.push_all(commands),
         }
+    }
+
+    #[inline(never)]
+    fn push_all(&mut self, commands: Commands<C>) {
+        self.commands.extend(commands);
     }
 }
 
@@ -70,6 +78,7 @@ impl<C: Payload> Gathered<C> {
 }
 
 impl<C: Payload> Raft<C> {
+    #[inline(never)]
     pub(super) fn propose(&mut self, id: RequestId, commands: Commands<C>, cx: &mut impl Context<Self>) {
         // A refused proposal is in no log, so the refusals need not wait for an fsync.
         let bytes = match self.check_proposal(&commands) {
@@ -104,6 +113,7 @@ impl<C: Payload> Raft<C> {
     /// Whether proposals should keep gathering. That is the case while our own disk and all other voters are
     /// busy with earlier entries. With `is_paced`, it is also the case until all earlier entries are
     /// committed.
+    #[inline]
     pub(super) fn is_busy(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         if self.config.is_paced && self.commit < self.last().index {
@@ -116,6 +126,7 @@ impl<C: Payload> Raft<C> {
     }
 
     /// Whether we are still waiting for our own disk to confirm the last entries of the log.
+    #[inline]
     fn is_writing(&self) -> bool {
         self.own_progress().is_none_or(|own| own.matched < self.last().index)
     }
@@ -132,11 +143,27 @@ impl<C: Payload> Raft<C> {
         let entries = self.gathered.commands.drain(..).map(entry).collect();
         self.append_to_log(entries, cx);
         self.gathered.bytes = 0;
+        if !self.layer.tracks_requests {
+            self.open_gathered(index, cx.now());
+        }
         for (id, commands) in self.gathered.proposals.drain(..) {
             cx.notify(Notice::Accepted { id, index, term });
             index = Index(index.0.saturating_add(commands));
         }
         true
+    }
+
+    /// Remembers the gathered proposals until they are settled. Their commands were appended from `first` on.
+    #[inline]
+    fn open_gathered(&mut self, first: Index, accepted_at: Time) {
+        let term = self.term;
+        let mut last = Index(first.0.saturating_sub(1));
+        self.open_proposals.extend(self.gathered.proposals.iter().map(|&(id, commands)| {
+            // `check_proposal` has made sure that these indices do not overflow.
+            let first = Index(last.0.wrapping_add(1));
+            last = Index(last.0.wrapping_add(commands));
+            OpenProposal { id, term, first, last, accepted_at }
+        }));
     }
 
     /// Refuses the gathered proposals when we lose the leadership. They never entered a log, so they will
@@ -169,6 +196,7 @@ impl<C: Payload> Raft<C> {
 
     /// Checks that we are the leader and that `commands` are within all limits. Returns their total size in
     /// bytes.
+    #[inline(always)]
     fn check_proposal(&self, commands: &[C]) -> Result<usize, Refusal> {
         let Role::Leader(leader) = &self.role else {
             return Err(Refusal::NotLeader { leader: self.leader() });
@@ -194,7 +222,10 @@ impl<C: Payload> Raft<C> {
         let last = self.next_proposed().0.saturating_add(commands.len() as u64 - 1);
         let unfinished = last.saturating_sub(self.finished().0);
         let grown = leader.unfinished_bytes.saturating_add(bytes);
+        // Committed proposals stay open while their entries wait to be read from disk, or for a restore.
+        let unsettled = self.open_proposals.len().saturating_add(self.gathered.proposals.len());
         let full = unfinished > self.config.max_uncommitted_entries as u64
+            || unsettled >= self.config.max_uncommitted_entries
             || (grown > self.config.max_uncommitted_bytes && leader.unfinished_bytes > 0)
             || last >= u64::MAX - 1;
         if full { Err(Refusal::Full) } else { Ok(bytes) }

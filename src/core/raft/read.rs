@@ -11,8 +11,8 @@
 //! batch in flight: every copy is sent after all of the batch's reads have arrived, so the answer to any copy
 //! confirms them.
 //!
-//! Nothing that is sent or notified about a read waits for an fsync, because a committed index stays
-//! committed whatever our disk loses in a crash.
+//! No message about a read waits for an fsync, because a committed index stays committed whatever our disk
+//! loses in a crash. A confirmed read then waits for its entries to reach the application (see `release.rs`).
 //!
 //! Without leases, the round number grows only for a batch of reads and not with every heartbeat, which would
 //! give the model checker infinitely many states. It restarts in each term, so a follower answers a heartbeat
@@ -24,7 +24,7 @@
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use core::mem::swap;
+use core::mem::{swap, take};
 
 use super::{
     Cell, INCARNATION, Index, Message, Notice, Payload, Position, Progress, Raft, Refusal, Role, Term, Timer,
@@ -47,7 +47,7 @@ pub struct BatchId {
     pub number: u64,
 }
 
-/// The reads that this node has not answered yet. Empty unless a leader is known.
+/// The reads that are not confirmed yet. Empty unless a leader is known.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(super) struct Reads {
@@ -88,15 +88,6 @@ impl Batch {
         self.local.is_empty() && self.followers.is_empty()
     }
 
-    fn answer<C: Payload>(&mut self, term: Term, index: Index, cx: &mut impl Context<Raft<C>>) {
-        self.round = None;
-        // `index` is committed and stays so even if we crash, so the answers need not wait for an fsync.
-        self.local.drain(..).for_each(|id| cx.notify_immediate(Notice::ReadReady { id, index }));
-        while let Some((to, batch)) = self.followers.pop_first() {
-            cx.send_immediate(to, Message::ReadIndexReply { term, batch, index });
-        }
-    }
-
     /// Refuses our own application's reads. That promises nothing, so it need not wait for an fsync.
     /// Followers' batches are just dropped, because followers time out by themselves.
     fn refuse<C: Payload>(&mut self, reason: Refusal, cx: &mut impl Context<Raft<C>>) {
@@ -123,14 +114,13 @@ impl<C: Payload> Raft<C> {
     /// The number of unanswered reads of this node's application.
     #[must_use]
     pub const fn pending_reads(&self) -> usize {
-        self.reads.in_flight.local.len() + self.reads.waiting.local.len()
+        self.reads.in_flight.local.len() + self.reads.waiting.local.len() + self.held.reads.len()
     }
 
     pub(super) fn read(&mut self, id: RequestId, cx: &mut impl Context<Self>) {
-        // None of these answers waits for an fsync. Our commit index stays committed even if we crash, and a
-        // refusal promises nothing.
-        if self.may_read_locally(cx.now()) {
-            cx.notify_immediate(Notice::ReadReady { id, index: self.commit });
+        // A refusal promises nothing, so it need not wait for an fsync.
+        if self.may_read_locally(cx.now()) && self.can_hold_read() {
+            self.answer_read(id, self.commit, cx);
         } else if self.leader().is_none() {
             cx.notify_immediate(Notice::Refused { id, reason: Refusal::NotLeader { leader: None } });
         } else if self.pending_reads() >= self.config.max_pending_reads {
@@ -139,6 +129,12 @@ impl<C: Payload> Raft<C> {
             self.next_batch(cx).local.push(id);
             self.send_reads(cx);
         }
+    }
+
+    /// Whether a read that needs no round of heartbeats stays within `max_pending_reads`. For a machine that
+    /// embeds Raft it always does, because we answer it in the same step.
+    fn can_hold_read(&self) -> bool {
+        self.layer.tracks_requests || self.pending_reads() < self.config.max_pending_reads
     }
 
     pub(super) fn on_read_index(
@@ -209,8 +205,21 @@ impl<C: Payload> Raft<C> {
         if let Some((round, index)) = self.reads.in_flight.round
             && self.is_supported(|peer| peer.round >= round)
         {
-            self.reads.in_flight.answer(self.term, index, cx);
+            self.answer_batch(index, cx);
             self.continue_reads(cx);
+        }
+    }
+
+    /// Answers the batch in flight, which is confirmed at `index`.
+    fn answer_batch(&mut self, index: Index, cx: &mut impl Context<Self>) {
+        self.reads.in_flight.round = None;
+        let mut local = take(&mut self.reads.in_flight.local);
+        local.drain(..).for_each(|id| self.answer_read(id, index, cx));
+        // Keep the allocation for a later batch.
+        self.reads.in_flight.local = local;
+        // `index` is committed and stays so even if we crash, so the replies need not wait for an fsync.
+        while let Some((to, batch)) = self.reads.in_flight.followers.pop_first() {
+            cx.send_immediate(to, Message::ReadIndexReply { term: self.term, batch, index });
         }
     }
 
@@ -272,7 +281,7 @@ impl<C: Payload> Raft<C> {
             // The reply also tells us that this index is committed. Advance our commit index now, so that the
             // application need not wait for a heartbeat before it can apply the entry and serve the read.
             self.on_commit(from, committed.term, committed, cx);
-            self.reads.in_flight.answer(self.term, committed.index, cx);
+            self.answer_batch(committed.index, cx);
             self.continue_reads(cx);
         }
     }

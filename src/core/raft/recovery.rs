@@ -172,7 +172,7 @@ impl<C: Payload> Recover for Raft<C> {
         let configured = Arc::clone(&member.config);
         let mut raft = Self::blank(member).map_err(RecoverError::config)?;
         raft.restore_identity(stored)?;
-        raft.stores = read_cell!(stored, STORES, Cell::Stores(stores) => Arc::new(stores));
+        raft.stores = read_cell!(stored, STORES, Cell::Stores(stores) => Arc::new(stores.into()));
         raft.role = raft.first_role();
         let hard_state = read_cell!(stored, HARD_STATE, Cell::HardState { term, vote } => (term, vote));
         (raft.term, raft.vote) = hard_state.unwrap_or_default();

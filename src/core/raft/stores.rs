@@ -25,6 +25,9 @@
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::hash::{Hash, Hasher};
+use core::ops::Deref;
 
 use super::{
     Cell, Config, FailedCampaigns, Member, Message, Notice, Payload, Raft, Rejection, Role, STORES, Timer,
@@ -60,6 +63,43 @@ impl Stores {
         let nodes = config.voters.iter().chain([&me]);
         let ids = nodes.map(|node| (*node, StoreId::default())).collect();
         Self { registered: true, ids }
+    }
+}
+
+/// A node's [`Stores`], with a flat copy of the ids. Each append and each reply needs one of them, and a few
+/// ids are found faster in a list than in the record's tree.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", serde(from = "Stores", into = "Stores"))]
+pub(super) struct KnownStores {
+    record: Stores,
+    list: Vec<(NodeId, StoreId)>,
+}
+
+impl From<Stores> for KnownStores {
+    fn from(record: Stores) -> Self {
+        let list = record.ids.iter().map(|(node, store)| (*node, *store)).collect();
+        Self { record, list }
+    }
+}
+
+impl From<KnownStores> for Stores {
+    fn from(known: KnownStores) -> Self {
+        known.record
+    }
+}
+
+impl Deref for KnownStores {
+    type Target = Stores;
+
+    fn deref(&self) -> &Stores {
+        &self.record
+    }
+}
+
+impl Hash for KnownStores {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.record.hash(state);
     }
 }
 
@@ -104,7 +144,7 @@ impl<C: Payload> Raft<C> {
 
     fn persist_stores(&mut self, stores: Stores, cx: &mut impl Context<Self>) {
         cx.persist(Record::Put { cell: STORES, value: Cell::Stores(stores.clone()) });
-        self.stores = Some(Arc::new(stores));
+        self.stores = Some(Arc::new(stores.into()));
     }
 
     /// Asks every voter that has not yet confirmed our store id to record it. The election timer retries this
@@ -146,7 +186,7 @@ impl<C: Payload> Raft<C> {
             Some(known) if known != store => Some(Rejection::OtherStore),
             Some(_) => None,
             None => {
-                let mut stores = self.stores.as_deref().cloned().unwrap_or_default();
+                let mut stores = self.stores().cloned().unwrap_or_default();
                 stores.ids.insert(from, store);
                 self.persist_stores(stores, cx);
                 // The sender is evidently up, so register with it now instead of waiting for the next
@@ -220,11 +260,13 @@ impl<C: Payload> Raft<C> {
 
     /// The store id that we recorded for `node` during registration. Only the founding voters and this node
     /// have one.
+    #[inline]
     pub(super) fn registered_store(&self, node: NodeId) -> Option<StoreId> {
-        self.stores.as_ref().and_then(|stores| stores.ids.get(&node)).copied()
+        self.stores.as_ref()?.list.iter().find(|(of, _)| *of == node).map(|(_, store)| *store)
     }
 
     /// Our own store id, which is generated in the first step.
+    #[inline]
     pub(super) fn own_store(&self) -> StoreId {
         self.registered_store(self.me).unwrap_or_default()
     }
@@ -243,7 +285,7 @@ impl<C: Payload> Raft<C> {
     /// The stores that this node has recorded; `None` before its first step.
     #[must_use]
     pub fn stores(&self) -> Option<&Stores> {
-        self.stores.as_deref()
+        self.stores.as_deref().map(Deref::deref)
     }
 
     /// Whether the node takes part in elections and replication.

@@ -122,6 +122,7 @@ impl<C: Payload> Raft<C> {
 
     /// Tells the peer at `slot` to campaign, if it is the target of the transfer and has our whole log. The
     /// probe timer calls this again, in case the message is lost.
+    #[inline]
     pub(super) fn continue_transfer(&mut self, slot: usize, cx: &mut impl Context<Self>) {
         let Some(to) = self.transfer_target() else { return };
         let last = self.last().index;

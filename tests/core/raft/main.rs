@@ -8,6 +8,7 @@ mod cluster;
 mod diverged;
 mod election;
 mod equality;
+mod fates;
 mod heartbeats;
 mod hostile;
 mod identity;

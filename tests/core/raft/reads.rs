@@ -62,8 +62,12 @@ pub fn has_lease_at(cluster: &mut Cluster, ms: u64) -> bool {
 /// As [`has_lease_at`], at a copy of the leader.
 fn would_read_at(cluster: &Cluster, ms: u64) -> bool {
     let read = Input::Request(Request::Read { id: RequestId(0) });
-    let (_, effects) = cluster.machine(n(1)).stepped(read, Time::ZERO.after(Duration::from_millis(ms)), &[]);
-    effects.iter().any(|effect| matches!(effect, Effect::Notify { notice: Notice::ReadReady { .. }, .. }))
+    let (after, effects) =
+        cluster.machine(n(1)).stepped(read, Time::ZERO.after(Duration::from_millis(ms)), &[]);
+    after.held_reads().count() > 0
+        || effects
+            .iter()
+            .any(|effect| matches!(effect, Effect::Notify { notice: Notice::ReadReady { .. }, .. }))
 }
 
 /// Whether the second node campaigns, or votes for the third.
@@ -98,13 +102,14 @@ fn a_single_voter_answers_a_read_at_once() {
 }
 
 #[test]
-fn only_the_first_forwarded_read_waits_for_a_disk() {
+fn a_read_without_new_entries_waits_for_a_disk_only_once() {
     let mut cluster = led(|_| {});
     (1..=3).for_each(|id| cluster.node_mut(id).disk_works = false);
     read(&mut cluster, 2, 1);
     cluster.deliver_all();
     assert_eq!(answers(&mut cluster, 2), []);
     cluster.sync(n(2));
+    cluster.deliver_all();
     cluster.replicate(1, &[7]);
     read(&mut cluster, 2, 2);
     cluster.deliver_all();

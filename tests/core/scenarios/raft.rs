@@ -20,8 +20,8 @@ use quorate::durable::{Image, Record};
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::machine::{Machine, RecordOf};
 use quorate::raft::{
-    Cell, Config, Entry, EntryPayload, HARD_STATE, Index, LOG, Member, MemberChange, Membership, Message,
-    Notice, Outcome, Position, Raft, Request, Status, StoreId, Term, Timer,
+    Cell, Config, Entry, EntryPayload, Fate, HARD_STATE, Index, LOG, Member, MemberChange, Membership,
+    Message, Notice, Outcome, Position, Raft, Request, Status, StoreId, Term, Timer,
 };
 use quorate::testing::DiskOf;
 
@@ -217,7 +217,15 @@ impl ScriptedProtocol for Script {
             Notice::Committed { first, entries } => format!("committed {}", list(entries, first.0)),
             Notice::LeaderChanged { term, leader: Some(leader) } => format!("{leader} leads {term}"),
             Notice::LeaderChanged { term, leader: None } => format!("{term} has no leader yet"),
-            Notice::ReadReady { index, .. } => format!("read once {index} is applied"),
+            Notice::ReadReady { index, .. } => format!("read at {index}"),
+            Notice::Settled { outcome, .. } => match outcome {
+                Fate::Committed { index } => format!("the request is committed at {index}"),
+                Fate::Partial { index, commands } => {
+                    format!("{commands} commands are committed from {index}")
+                }
+                Fate::Lost => "the request is lost".to_owned(),
+                Fate::Unknown => "the fate of the request is unknown".to_owned(),
+            },
             Notice::Transferred { .. } => "the leadership is transferred".to_owned(),
             Notice::SnapshotSaved { .. } => "a chunk of the snapshot is saved".to_owned(),
             Notice::SnapshotChunk { data, .. } => format!("a chunk with {} byte", data.len()),

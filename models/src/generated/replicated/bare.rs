@@ -44,11 +44,12 @@ const HEALING_TICKS: u64 = 10_000;
 
 const SPLIT: &str = "a leader splits an append that is too long";
 const RESTORED: &str = "an application of bare Raft restores a snapshot";
+const LOST: &str = "a proposal to bare Raft is settled as lost";
 const SHORTENED: &str = "bare Raft starts past an unreadable entry";
 
 pub(super) const BARE_RAFT: Generator = Generator {
     claim: "each notice of bare Raft follows from the requests and the committed log",
-    must_reach: &[SPLIT, RESTORED, SHORTENED],
+    must_reach: &[SPLIT, RESTORED, SHORTENED, LOST],
     run,
 };
 

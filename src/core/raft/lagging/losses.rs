@@ -46,6 +46,7 @@ impl crate::raft::Progress {
 
 impl<C: Payload> Raft<C> {
     /// Counts the reply of the peer at `slot`, if it reports a gap.
+    #[inline]
     pub(super) fn observe_loss(&mut self, slot: usize, outcome: Outcome, cx: &mut impl Context<Self>) {
         let gap = match outcome {
             Outcome::Conflict { hint, .. } => Gap::EntryAfter(hint.index),

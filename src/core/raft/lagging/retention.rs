@@ -112,7 +112,9 @@ impl<C: Payload> Raft<C> {
 
     /// Charges newly appended `entries` to the budget, if a follower is currently delaying snapshots.
     pub(in crate::raft) fn spend_budget(&mut self, entries: &[Entry<C>], now: Time) {
-        if !self.peers().iter().any(|peer| self.waits_for(peer, SnapshotReason::Growth, now)) {
+        // Each append gets here, and few peers lag, so test for that before `waits_for` consults the clock.
+        let lags = |peer: &&Progress| peer.is_catching_up || matches!(peer.mode, Mode::Snapshot(_));
+        if !self.peers().iter().filter(lags).any(|peer| self.waits_for(peer, SnapshotReason::Growth, now)) {
             return;
         }
         let Role::Leader(leader) = &mut self.role else { return };
@@ -130,6 +132,7 @@ impl<C: Payload> Raft<C> {
 
     /// Updates `is_catching_up` for the peer at `slot`. The flag is set when the peer finishes a snapshot
     /// transfer, and cleared when we have sent it all committed entries.
+    #[inline]
     pub(super) fn observe_catching_up(&mut self, slot: usize, before: Acknowledged) {
         let commit = self.commit;
         let Some(peer) = self.progress_mut(slot) else { return };

@@ -32,6 +32,7 @@ impl<C: Payload> Raft<C> {
     }
 
     /// Resets the stall timer of the peer at `slot`, if its reply acknowledges a new entry or chunk.
+    #[inline]
     pub(super) fn observe_storing(&mut self, slot: usize, before: Acknowledged, outcome: Outcome, now: Time) {
         let last_entry = self.last().index;
         // A stored chunk counts as progress even if we have since replaced that snapshot. Stalled followers

@@ -35,10 +35,12 @@ pub(in crate::raft) struct WaitingChange {
 }
 
 impl<C: Payload> Raft<C> {
-    /// Turns on the barrier for every change of the voters that is not forced.
+    /// Turns on the barrier for every change of the voters that is not forced. Only the machines that embed Raft
+    /// call this, so it also leaves the tracking of proposals and reads to the caller (see `layer.rs`).
     #[cfg(feature = "wire")]
     pub(crate) const fn require_barrier(&mut self) {
         self.barrier.is_required = true;
+        self.layer.tracks_requests = true;
     }
 
     /// Drops the request `id` without an answer, if it is waiting for the barrier. The caller has given up on
@@ -63,7 +65,15 @@ impl<C: Payload> Raft<C> {
 
     /// Checks on the waiting change. Appends it if a majority of the new voters has stored the empty entry,
     /// and refuses it if that has not happened within `disk_timeout`.
+    #[inline]
     pub(in crate::raft) fn continue_barrier(&mut self, cx: &mut impl Context<Self>) {
+        if self.barrier.waiting.is_some() {
+            self.check_waiting_change(cx);
+        }
+    }
+
+    #[cold]
+    fn check_waiting_change(&mut self, cx: &mut impl Context<Self>) {
         let Some(waiting) = &self.barrier.waiting else { return };
         let id = waiting.id;
         let has_time = cx.now().since(waiting.since) < self.config.disk_timeout;

@@ -19,6 +19,7 @@ use super::{ChangeError, MemberChange, Membership, has_majority};
 use crate::id::RequestId;
 use crate::machine::Context;
 use crate::quorum::SlotSet;
+use crate::raft::settle::OpenProposal;
 use crate::raft::{EntryPayload, Index, Mode, Notice, Payload, Progress, Raft, Refusal, Role};
 use crate::time::Time;
 
@@ -64,7 +65,12 @@ impl<C: Payload> Raft<C> {
 
     pub(super) fn accept_change(&mut self, id: RequestId, members: Membership, cx: &mut impl Context<Self>) {
         self.append_members(members, cx);
-        cx.notify(Notice::Accepted { id, index: self.last().index, term: self.term });
+        let (index, term) = (self.last().index, self.term);
+        cx.notify(Notice::Accepted { id, index, term });
+        if !self.layer.tracks_requests {
+            let accepted_at = cx.now();
+            self.open_proposals.push_back(OpenProposal { id, term, first: index, last: index, accepted_at });
+        }
     }
 
     /// Checks that `changes` may be appended now, and returns the resulting membership. If the voters change
@@ -202,6 +208,7 @@ impl<C: Payload> Raft<C> {
 
     /// Continues a membership change once its latest entry is committed: ends the joint phase, or steps down
     /// if we have lost our vote. Called whenever the leader's commit index advances.
+    #[inline]
     pub(in crate::raft) fn continue_change(&mut self, cx: &mut impl Context<Self>) {
         if !self.is_change_due() {
             return;
@@ -215,6 +222,7 @@ impl<C: Payload> Raft<C> {
 
     /// Whether the latest membership is committed and requires another step from us: it is joint, or it gives
     /// us no vote.
+    #[inline]
     pub(in crate::raft) fn is_change_due(&self) -> bool {
         self.is_leader()
             && self.log.memberships().latest_index() <= self.commit

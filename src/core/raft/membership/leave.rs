@@ -14,6 +14,7 @@ use crate::raft::{Message, Payload, Raft, Role};
 impl<C: Payload> Raft<C> {
     /// Whether we are still the leader although a committed membership change has taken away our vote. We
     /// then refuse new proposals, and step down once the log is committed.
+    #[inline]
     pub(in crate::raft) fn is_handing_over(&self) -> bool {
         !self.has_vote() && self.is_change_due()
     }

@@ -46,6 +46,7 @@ impl Memberships {
         self.identity
     }
 
+    #[inline]
     pub(in crate::raft) fn latest(&self) -> Option<&Arc<Membership>> {
         self.later.last().map(|(_, members)| members).or(self.in_snapshot.1.as_ref())
     }

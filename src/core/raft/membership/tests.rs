@@ -41,7 +41,10 @@ fn the_highest_index_of_a_quorum_is_that_of_a_search() {
                 membership.is_quorum(set)
             };
             let expected = (0..3).rev().find(holds).map_or(Index(0), Index);
-            assert_eq!(membership.reached_by_quorum(reached), expected, "{membership:?} {code}");
+            for floor in (0..3).map(Index) {
+                let found = membership.reached_by_quorum(floor, reached);
+                assert_eq!(found, expected.max(floor), "{membership:?} {code}");
+            }
         }
     }
 }

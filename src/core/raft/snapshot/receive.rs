@@ -139,9 +139,12 @@ impl<C: Payload> Raft<C> {
     /// The application has restored the snapshot that ends at `index`, so we continue to deliver committed
     /// entries from there.
     pub(in crate::raft) fn on_restored(&mut self, index: Index, cx: &mut impl Context<Self>) {
-        let is_current = self.snapshot().is_some_and(|snapshot| snapshot.last.index == index);
-        if self.is_restoring() && is_current {
+        let current = self.snapshot().map(|snapshot| snapshot.last).filter(|last| last.index == index);
+        if self.is_restoring()
+            && let Some(last) = current
+        {
             self.applying = index;
+            self.on_delivered(last, cx);
             self.notify_committed(cx);
         } else if self.layer.is_on_disk {
             // A replica with its state on disk also sends `Restored` to resume delivery after

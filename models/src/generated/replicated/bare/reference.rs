@@ -1,17 +1,17 @@
 //! Checks what bare Raft tells its applications, by the rustdoc of each request and notice.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use quorate::id::{NodeId, RequestId};
 use quorate::raft::{
-    Cell, Entry, EntryPayload, Index, MemberChange, Membership, Position, Refusal, Rejection, SNAPSHOT,
+    Cell, Entry, EntryPayload, Fate, Index, MemberChange, Membership, Position, Refusal, Rejection, SNAPSHOT,
     SnapshotInfo, Status, Term,
 };
 use quorate::{Run, wire};
 use quorate_check::simulate::to_usize;
 
 use super::process::Process;
-use super::{Blob, CHUNK_BYTES, MESSAGE_BYTES, Message, Notice, RESTORED, Raft, Request, SPLIT};
+use super::{Blob, CHUNK_BYTES, LOST, MESSAGE_BYTES, Message, Notice, RESTORED, Raft, Request, SPLIT};
 use crate::generated::inputs::record;
 
 /// A command may be refused as too large if it leaves less than this in a message for the headers.
@@ -41,6 +41,8 @@ pub(super) struct Application {
     pub(super) save: Option<Snapshot>,
     pub(super) restore: Option<Restore>,
     open: BTreeMap<RequestId, Call>,
+    /// The accepted requests that are not settled, oldest first. Each has its first entry and its number of entries.
+    unsettled: VecDeque<(RequestId, Position, u64)>,
 }
 
 #[derive(Clone, Debug)]
@@ -71,7 +73,7 @@ impl Application {
     }
 
     pub(super) fn is_idle_at(&self, index: Index) -> bool {
-        self.applied == index && self.open.is_empty()
+        self.applied == index && self.open.is_empty() && self.unsettled.is_empty()
     }
 
     /// The snapshot that `request` would result in. `None` unless it has the first or the next chunk.
@@ -202,6 +204,7 @@ impl Reference {
             Notice::LeaderChanged { term, leader: Some(leader) } => {
                 assert_eq!(*self.leaders.entry(term).or_insert(leader), leader, "two leaders in {term}");
             }
+            Notice::Settled { id, outcome } => self.on_settled(node, id, outcome),
             Notice::Refused { id, reason } => self.on_refused(node, id, reason),
             Notice::Accepted { id, .. }
             | Notice::SnapshotSaved { id }
@@ -240,12 +243,18 @@ impl Reference {
         match (&call.request, notice) {
             (
                 Request::Propose { .. } | Request::ChangeMembers { .. },
-                Notice::Accepted { index, term, .. },
+                Notice::Accepted { id, index, term },
             ) => {
+                let entries = match &call.request {
+                    Request::Propose { commands, .. } => commands.len() as u64,
+                    _ => 1,
+                };
+                self.application(node).unsettled.push_back((id, Position { term, index }, entries));
                 self.accepted.push((call.request, Position { term, index }));
             }
             (Request::Read { .. }, Notice::ReadReady { index, .. }) => {
                 assert!((call.commit..=self.commit).contains(&index), "{index} answers {call:?}");
+                assert!(index <= self.application(node).applied, "{node} may read before it has {index}");
             }
             (Request::TransferLeadership { to, .. }, Notice::Transferred { .. }) => {
                 assert_eq!(process.raft.leader(), Some(*to));
@@ -269,6 +278,27 @@ impl Reference {
             }
             (_, notice) => panic!("{notice:?} answers {call:?}"),
         }
+    }
+
+    fn on_settled(&mut self, node: NodeId, id: RequestId, fate: Fate) {
+        let oldest = self.application(node).unsettled.pop_front().filter(|(of, ..)| *of == id);
+        let (_, Position { term, index }, entries) = oldest.expect("requests are settled once, and in order");
+        let commands = match fate {
+            Fate::Committed { index: first } => (first == index).then_some(entries),
+            Fate::Partial { index: first, commands } => {
+                (first == index && (1..entries).contains(&commands)).then_some(commands)
+            }
+            Fate::Lost => Some(0),
+            Fate::Unknown => return,
+        };
+        let applied = to_usize(self.application(node).applied.0);
+        let received = &self.log[..applied];
+        let proposed = received.iter().skip(to_usize(index.0 - 1)).take(to_usize(entries));
+        let found = proposed.filter(|entry| entry.term == term).count() as u64;
+        assert_eq!(commands, Some(found), "{id} at {index} in {term} is settled as {fate:?}");
+        let is_final = found == entries || received.last().is_some_and(|entry| entry.term > term);
+        assert!(is_final, "the rest of {id} may still commit");
+        self.reached.extend((fate == Fate::Lost).then_some(LOST));
     }
 
     fn on_refused(&mut self, node: NodeId, id: RequestId, reason: Refusal) {
