@@ -6,7 +6,9 @@
 //!   (`told later`), it ends when the leader has. raft-io needs an extra heartbeat for the first, and OmniPaxos lacks the second.
 //! - Each round has a new cluster and 4,096 entries of warm-up. A digest verifies the entries that each node applies. Creating
 //!   commands, compacting logs and comparing digests are not timed.
-//! - quorate runs behind its ledger. raft-rs batches appends and uses rust-protobuf; `--no-default-features --features prost`
+//! - quorate runs behind its ledger, except as `quorate/step`, whose store persists within the step, as those of raft-io and
+//!   OmniPaxos do.
+//! - raft-rs batches appends and uses rust-protobuf; `--no-default-features --features prost`
 //!   selects its other codec, which needs `protoc`. `no protocol` shows the cost of the event loop alone.
 
 mod measure;

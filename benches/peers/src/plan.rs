@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::measure::{Sample, Workload, measure};
-use crate::peer::{NoProtocol, OmniPaxosNode, QuorateNode, RaftIoNode, RaftRsNode};
+use crate::peer::{InStepNode, NoProtocol, OmniPaxosNode, QuorateNode, RaftIoNode, RaftRsNode};
 use crate::pump::{Failure, Spread};
 
 /// A library with its configuration. The first is quorate with its default configuration.
@@ -24,6 +24,11 @@ pub(crate) const CONTENDERS: &[Contender] = &[
         name: "quorate/8",
         version: "this tree, max_inflight_messages = 8",
         measure: measure::<QuorateNode<8>>,
+    },
+    Contender {
+        name: "quorate/step",
+        version: "this tree, without the ledger: the store persists within the step",
+        measure: measure::<InStepNode>,
     },
     Contender {
         name: "raft-rs",
