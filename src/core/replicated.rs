@@ -17,7 +17,7 @@
 //! |---|---|
 //! | [`client`], [`SessionId`], [`CommandNumber`] | retries that run a command once |
 //! | [`backup`] | backups, and recovery after the loss of a majority |
-//! | [`Status`], [`Halt`] | monitor a replica |
+//! | [`Status`], [`Condition`], [`Halt`] | monitor a replica |
 //! | [`Message`], [`Operation`], [`Encoded`], [`Rules`], [`Timer`] | internal: an event loop passes and stores them unread |
 //!
 //! # Example
@@ -249,7 +249,7 @@ mod message;
 pub(crate) mod parcel;
 mod parts;
 mod quota;
-pub mod readiness;
+mod readiness;
 mod repair;
 pub(crate) mod replica;
 pub(crate) mod request;
@@ -268,6 +268,7 @@ pub use archive::ARCHIVE;
 pub use codec::Encoded;
 pub use config::{Config, ConfigError, Member};
 pub use halt::Halt;
+pub use health::Condition;
 pub use message::{Message, Operation, PageOffset, Rules, SessionLimits};
 pub use replica::Replica;
 pub use state_machine::{ActiveLevel, Data, PartOf, StateMachine};

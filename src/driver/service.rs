@@ -97,7 +97,10 @@ pub use client::{Client, ClientSetup};
 pub use cluster::Cluster;
 #[cfg(feature = "testing")]
 pub(crate) use disk::check;
-pub use disk::{Batch, DiskService, DiskStateMachine, Fallible, ReadGuard};
+pub use disk::{
+    Batch, DiskBackup, DiskJob, DiskJobResult, DiskNotice, DiskReplica, DiskRequest, DiskService,
+    DiskStateMachine, Fallible, OpenDatabase, ReadGuard, StateError,
+};
 pub use feed::Leadership;
 pub use health::Health;
 #[allow(unused_imports, reason = "only sharding sends notes")]

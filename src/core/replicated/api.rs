@@ -2,9 +2,11 @@
 
 use alloc::vec::Vec;
 use core::fmt;
+use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::backup::BackupPermit;
 use super::{Halt, Operation};
 use crate::Run;
 use crate::id::{LogId, NodeId, RequestId, id, no_nodes_inside};
@@ -126,16 +128,22 @@ pub enum Request<C, Q> {
     /// As [`ReadLocal`](Self::ReadLocal), but waits until this node has caught up once since its start. It then sees every write
     /// that was applied anywhere before the start, so the answers of one node never go back. Later reads need no other node.
     ///
-    /// Catching up needs a leader with a majority. Until then the read fails with [`Cause::TimedOut`].
+    /// A replica catches up by itself, as soon as it has a leader with a majority. Until then the read fails with [`Cause::TimedOut`].
     ReadCaughtUp {
         /// Correlates the answer.
         id: RequestId,
         /// The query.
         query: Q,
     },
-    /// Catches up as soon as possible, rather than at the first [`ReadCaughtUp`](Self::ReadCaughtUp), when the majority may be
-    /// gone. Send it after each start. There is no answer.
-    CatchUp,
+    /// Prepares a [backup](super::backup): waits, like a [`Read`](Self::Read), until this node has every write that was applied
+    /// anywhere before the request. Answered by [`Notice::BackupReady`].
+    Backup {
+        /// Correlates the answer.
+        id: RequestId,
+        /// The wall clock. The backup records it as its time.
+        #[cfg_attr(feature = "check", permute(skip))]
+        unix_time: Duration,
+    },
     /// Reports an entry of this node's store that no longer reads back, for its [repair](super#damage). Repeat it about once a
     /// minute while that lasts. If a load has found the damage, send this first, and then answer the load with the entries before
     /// the damaged one. There is no answer.
@@ -269,6 +277,15 @@ pub enum Notice<R, A> {
         #[cfg_attr(feature = "check", permute(skip))]
         data: Run<u8>,
     },
+    /// The answer to [`Request::Backup`].
+    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
+    BackupReady {
+        /// The request.
+        id: RequestId,
+        /// Lets the backup begin.
+        #[cfg_attr(feature = "check", permute(skip))]
+        permit: BackupPermit,
+    },
 }
 
 impl<R, A> Notice<R, A> {
@@ -280,6 +297,7 @@ impl<R, A> Notice<R, A> {
             | Self::SessionOpened { id, .. }
             | Self::Done { id }
             | Self::Page { id, .. }
+            | Self::BackupReady { id, .. }
             | Self::Status { id, .. }
             | Self::Failed { id, .. } => Some(*id),
             Self::Raft(_)

@@ -4,7 +4,7 @@
 //!
 //! | task | machine | reads | writes |
 //! |---|---|---|---|
-//! | back up | [`BackupWriter`] | a running [`Replica`](super::Replica) | the bytes of a file |
+//! | back up | [`BackupWriter`] | a running [`Replica`](super::Replica), with its [`BackupPermit`] | the bytes of a file |
 //! | verify | [`BackupVerifier`] | those bytes | |
 //! | restore | [`Restoration::from_backup`] | those bytes | the records of a new store |
 //! | recover | [`Restoration::from_survivor`] | the store of a stopped node | the records of a new store |
@@ -51,10 +51,11 @@
 //!     old.advance(Duration::from_secs(2));
 //!     let unix_time = Duration::from_secs(1_800_000_000); // read your wall clock
 //!
-//!     // Back up. The read proves that this replica has every acknowledged write.
-//!     old.request(me, Request::Read { id, query: () });
-//!     old.expect_notice(me, |notice| matches!(notice, Notice::Answered { .. }));
-//!     let mut backup = BackupWriter::new(old.machine(me), unix_time)?;
+//!     // Back up. The permit arrives once this replica has every acknowledged write.
+//!     old.request(me, Request::Backup { id, unix_time });
+//!     let notice = old.expect_notice(me, |notice| matches!(notice, Notice::BackupReady { .. }));
+//!     let Notice::BackupReady { permit, .. } = notice else { unreachable!() };
+//!     let mut backup = BackupWriter::new(old.machine(me), permit)?;
 //!     let mut file = Vec::new();
 //!     loop {
 //!         match backup.next_step(&old.machine(me).status())? {
@@ -132,7 +133,7 @@ pub use format::BackupVerifier;
 pub use founder::{NewCluster, Restored};
 pub use restoration::{Restoration, RestorationStep};
 pub use sources::{NewerSource, RecoveryPlan, RecoverySource, SourceVerdict};
-pub use writer::{BackupStep, BackupWriter};
+pub use writer::{BackupPermit, BackupStep, BackupWriter};
 
 type StoreRecord = Record<Cell, Entry<Operation>>;
 
@@ -168,8 +169,8 @@ pub enum Stage {
     Writing,
 }
 
-/// One item read from a backup or from a surviving store. The variants arrive in this order. Only a backup
-/// has a `Header` item, and only a store has `Entry` items.
+/// One item read from a backup or from a surviving store. The variants arrive in this order. Only a store
+/// has `Entry` items.
 enum Item {
     Header(format::Header),
     Chunk(Run<u8>),

@@ -1,5 +1,5 @@
 //! A state on disk: a replica whose commands are applied by a database, on other threads. This module makes
-//! the decisions, and the driver carries them out.
+//! the decisions, and the driver or an application's own event loop carries them out.
 //!
 //! In each transaction, the database also stores a [`Stamp`], which names the last log entry in its data.
 //! Sessions are not in the database, but in Raft's snapshot. There are two kinds of snapshots. A *marker* has
@@ -23,6 +23,7 @@
 
 // | file | concern |
 // |---|---|
+// | `disk/machine.rs` | the replica and its `OnDisk` as one machine; results of an earlier run |
 // | `disk/job.rs` | the work of the database, and its results |
 // | `disk/stamp.rs` | the stamp, and whether a state may continue after a snapshot |
 // | `disk/echo.rs` | the state of the replica: a response in place of each command |
@@ -42,6 +43,7 @@ mod echo;
 mod external;
 mod job;
 mod loading;
+pub(crate) mod machine;
 pub(super) mod planner;
 mod saving;
 pub(super) mod stamp;
@@ -65,7 +67,7 @@ use crate::machine::{Context, Input, InputOf, Machine, Release};
 use crate::raft::{self, Index, Notice};
 use crate::time::Time;
 
-pub use self::echo::{Echo, Response};
+pub use self::echo::{Echo, Response, typed_notice};
 pub(super) use self::external::External;
 pub use self::job::{EncodedBatch, FilePart, Job, JobResult};
 pub use self::stamp::Stamp;
@@ -77,7 +79,8 @@ const HANDOVER_AFTER: Duration = Duration::from_secs(60);
 
 /// The companion of a [`Replica`] whose state is on disk. `S` is [`Echo`], or the driver's boxed form of it.
 ///
-/// Pass each input of the replica through [`step`](Self::step). After that, and after [`finish`](Self::finish), take all jobs.
+/// `DiskMachine` passes each input of the replica through [`step`](Self::step). After that, and after [`finish`](Self::finish), it
+/// takes all jobs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct OnDisk<S: Application, E = EncoderOf<S>> {
     /// The database's stamp as of its last finished job. `None` before its first batch.
@@ -157,7 +160,7 @@ impl<S: Application> OnDisk<S> {
             input => replica.step(input, cx),
         }
         if is_start && self.admission.needs_fence() {
-            replica.step(Input::Request(Request::CatchUp), cx);
+            replica.catch_up(cx);
         }
         if is_interval && replica.halt.is_none() {
             self.on_interval(replica, cx);
@@ -175,6 +178,7 @@ impl<S: Application> OnDisk<S> {
             JobResult::Synced => self.end_work().map(|_| self.saver.on_synced()),
             JobResult::Unpacked => self.end_work().map(drop),
             JobResult::Installed(stamp) => self.on_installed(stamp.as_deref()),
+            JobResult::Measured => Ok(()),
             JobResult::Failed => Err(self.failure()),
             JobResult::Copied(_)
             | JobResult::CopyPart(_)

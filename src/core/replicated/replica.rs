@@ -11,6 +11,7 @@ use super::founding::Founding;
 use super::level;
 use super::parts::Parts;
 use super::quota::Quota;
+use super::readiness::Unhashed;
 use super::repair::Repair;
 use super::request::dispatch::{Fence, OwnSession};
 use super::request::pending::{FENCE, Table, Wait};
@@ -41,8 +42,8 @@ pub struct Replica<S: Application, E = EncoderOf<S>> {
     pub(super) window: Window,
     pub(super) last_probe: ProbeNumber,
     pub(super) fence: Fence,
-    /// Whether local reads need the `fence` (see `request/catch_up.rs`). If so, we retry the read that
-    /// determines it until that succeeds.
+    /// Whether we retry the read that determines the `fence` until it succeeds (see `request/catch_up.rs`).
+    /// Only a model check begins with false.
     pub(super) is_catching_up: bool,
     pub(super) founding: Founding,
     pub(super) own_session: OwnSession,
@@ -57,6 +58,7 @@ pub struct Replica<S: Application, E = EncoderOf<S>> {
     /// False between steps.
     pub(super) is_unblocked: bool,
     pub(super) halt: Option<Halt>,
+    pub(super) observer: Unhashed,
 }
 
 impl<S: Application> Machine for Replica<S> {
@@ -102,7 +104,11 @@ impl<S: Application> Machine for Replica<S> {
     }
 
     fn admit_message(&mut self, from: NodeId, origin: Option<Origin>, message: &Self::Message) -> bool {
-        self.applier.raft.admit_sender(from, origin, message.of_raft())
+        let is_admitted = self.applier.raft.admit_sender(from, origin, message.of_raft());
+        if let Message::Raft(message) = message {
+            self.observer.0.on_raft_admission(from, message, is_admitted, &self.applier.raft);
+        }
+        is_admitted
     }
 
     fn is_urgent(message: &Message) -> bool {
@@ -110,6 +116,7 @@ impl<S: Application> Machine for Replica<S> {
     }
 
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
+        let is_request = matches!(input, Input::Request(_));
         self.open_budget();
         if matches!(input, Input::Timer(_)) && self.halt.is_none() {
             self.continue_founding(cx);
@@ -147,11 +154,16 @@ impl<S: Application> Machine for Replica<S> {
         self.continue_repair(cx.now());
         self.watch_quota(cx);
         self.close_budget(cx);
+        // Requests are the most frequent input, and a message or a timer follows soon.
+        if !is_request {
+            self.observe_step(cx.now());
+        }
     }
 }
 
 impl<S: Application> Replica<S> {
     fn on_message(&mut self, from: NodeId, message: Message, cx: &mut impl Context<Self>) {
+        self.observer.0.on_raft_message(from, message.of_raft(), &self.applier.raft, cx.now());
         if message.of_raft().is_some_and(|message| self.declines(message)) {
             return;
         }
@@ -251,6 +263,7 @@ impl<S: Application> Replica<S> {
             raft::Notice::Refused { id, reason } => self.on_refused(id, reason, cx),
             raft::Notice::Transferred { id } => self.answer(id, |id| Notice::Done { id }, cx),
             notice => {
+                self.observer.0.on_notice(&notice);
                 if matches!(notice, raft::Notice::LeaderChanged { .. }) {
                     self.restart_clock(cx.now());
                     self.restart_founding(cx.now());
@@ -413,7 +426,7 @@ impl<S: Application> Replica<S> {
             window: Window::default(),
             last_probe: ProbeNumber::default(),
             fence: Fence::Unknown,
-            is_catching_up: false,
+            is_catching_up: true,
             founding,
             own_session: OwnSession::None,
             clock: Clock::default(),
@@ -421,17 +434,24 @@ impl<S: Application> Replica<S> {
             digests,
             is_unblocked: false,
             halt: None,
+            observer: Unhashed::default(),
         })
     }
 }
 
-/// The applied index is ignored: the state is rebuilt from the latest snapshot and the log.
+/// `applied` must be 0, because the state is rebuilt from the latest snapshot and the log.
 impl<S: Application + Default> Recover for Replica<S> {
     fn recover(
         member: Member,
         stored: &(impl DurableState<Self::Cell, Self::Entry> + ?Sized),
-        _applied: u64,
+        applied: u64,
     ) -> Result<Self, RecoverError> {
+        if applied != 0 {
+            return Err(RecoverError::config(format_args!(
+                "applied is {applied}, but a `Replica` rebuilds its state, and would apply those entries again: pass \
+                 0. For a state in a database, run a `DiskReplica`, or bare `Raft`"
+            )));
+        }
         Self::recover_with(member, stored, &S::default())
     }
 

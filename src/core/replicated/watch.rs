@@ -7,7 +7,7 @@ use core::time::Duration;
 
 use super::application::Application;
 use super::health::{Condition, MemberHealth, Obstacle, Progress, Vitals};
-use super::{Message, Operation, Replica};
+use super::{Operation, Replica};
 use crate::Payload;
 use crate::id::NodeId;
 use crate::raft::{self, Index, MemberInfo, Membership, Mode, Raft, Role, Status};
@@ -17,10 +17,19 @@ use crate::time::Time;
 /// lags, or a lost connection to the leader.
 const PATIENCE: u32 = 4;
 
-/// What a node observes besides the state of Raft.
+/// The health of a machine on Raft, which its driver keeps. A `Replica` has an `Observer` of its own, so its
+/// driver needs only a `Publisher`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Watch {
-    /// The sender and the time of the latest message from a leader.
+    /// Must see the messages and notices of the machine.
+    pub observer: Observer,
+    publisher: Publisher,
+}
+
+/// What a node observes besides the state of Raft.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Observer {
+    /// The sender and the time of the latest message from a leader. A leader is always in touch with itself.
     contact: Option<(NodeId, Time)>,
     /// The highest commit index that a leader has sent us. Raft's own commit index is capped at the end of
     /// our log, so it does not show how far we lag.
@@ -45,6 +54,11 @@ pub struct Watch {
     strangers: BTreeSet<NodeId>,
     /// The voters that have refused to record this node's store.
     rejections: BTreeMap<NodeId, raft::Rejection>,
+}
+
+/// Keeps the [`Vitals`] of a node up to date.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Publisher {
     /// At the leader: for each live member that lacks entries, its matched index and since when that has not
     /// moved.
     behind: BTreeMap<NodeId, (Index, Time)>,
@@ -68,7 +82,23 @@ pub(crate) struct Loads {
 }
 
 impl Watch {
-    /// The health of a replica before its first step.
+    /// Updates the fields of `health` that follow from Raft, after a step. The caller must have updated
+    /// `health.status` first.
+    pub(crate) fn publish_raft<C: Payload>(
+        &mut self,
+        raft: &Raft<C>,
+        loads: Loads,
+        now: Time,
+        health: &mut Vitals,
+    ) {
+        self.observer.on_step(raft, loads, health.status.applied, now);
+        health.condition = self.observer.condition(raft, loads, health.status.applied.index);
+        self.publisher.publish_raft(&self.observer, raft, now, health);
+    }
+}
+
+impl Publisher {
+    /// The health of a replica that has no publisher yet.
     #[must_use]
     pub fn first_vitals<S: Application>(replica: &Replica<S>, now: Time) -> Vitals {
         let raft = replica.raft();
@@ -94,98 +124,14 @@ impl Watch {
         health
     }
 
-    /// Raft has emitted `notice`.
-    pub fn on_notice(&mut self, notice: &raft::Notice<Operation>) {
-        if let raft::Notice::NotRegistered { peer, reason } = notice {
-            self.rejections.insert(*peer, *reason);
-        }
-    }
-
-    /// Records whether `admit_message` has accepted `message`, in order to report members that reply from the
-    /// wrong store.
-    pub fn on_admission(
-        &mut self,
-        from: NodeId,
-        message: &Message,
-        is_admitted: bool,
-        raft: &Raft<Operation>,
-    ) {
-        if let Message::Raft(message) = message {
-            self.on_raft_admission(from, message, is_admitted, raft);
-        }
-    }
-
-    /// As [`on_admission`](Self::on_admission), for any machine on Raft.
-    pub fn on_raft_admission<C: Payload>(
-        &mut self,
-        from: NodeId,
-        message: &raft::Message<C>,
-        is_admitted: bool,
-        raft: &Raft<C>,
-    ) {
-        if let raft::Message::HeartbeatReply { .. } = message {
-            self.strangers.retain(|node| *node != from && raft.membership().get(*node).is_some());
-            self.strangers.extend((!is_admitted).then_some(from));
-        }
-    }
-
-    /// The replica is about to receive `message`.
-    pub fn on_message(&mut self, from: NodeId, message: &Message, raft: &Raft<Operation>, now: Time) {
-        self.on_raft_message(from, message.of_raft(), raft, now);
-    }
-
-    /// As [`on_message`](Self::on_message), for any machine on Raft. `None` is a message of another layer.
-    pub fn on_raft_message<C: Payload>(
-        &mut self,
-        from: NodeId,
-        message: Option<&raft::Message<C>>,
-        raft: &Raft<C>,
-        now: Time,
-    ) {
-        // The leader of another cluster may have the same node id as our leader. Raft rejects its messages
-        // only later, in the step, so we must filter them here.
-        let is_foreign = message.is_some_and(|it| raft.is_for_other_store(it));
-        if raft.leader() == Some(from) && !is_foreign {
-            if self.contact.is_some_and(|(_, at)| now.since(at) > patience(raft)) {
-                self.missed = None;
-            }
-            self.contact = Some((from, now));
-            match message {
-                Some(raft::Message::AppendEntries { commit, .. }) => {
-                    self.commit = self.commit.max(*commit);
-                    // The first appends after a partition may have waited in the connection, and name an old
-                    // commit index. So the appends that follow shortly after them count too.
-                    if self.missed.is_none() || self.has_just_returned(raft, now) {
-                        self.missed = Some(self.commit);
-                    }
-                    self.is_commit_hidden = false;
-                }
-                Some(raft::Message::Heartbeat { acknowledged, .. }) => {
-                    self.is_commit_hidden = acknowledged.index == Index(0);
-                }
-                _ => {}
-            }
-        }
-    }
-
     /// Updates `health` after a step.
     pub fn publish<S: Application>(&mut self, replica: &Replica<S>, now: Time, health: &mut Vitals) {
         let raft = replica.raft();
         let room = replica.room();
+        let observer = &replica.observer.0;
         health.status = replica.status();
-        let loads = Loads {
-            chunks: replica.applier.restored_chunks(),
-            pages: replica.fetched_pages(),
-            awaits_fence: !replica.is_past_fence(),
-            max_backlog: replica.config().request_timeout,
-        };
-        self.publish_raft(raft, loads, now, health);
-        if replica.is_outgrown() && health.condition != Condition::Removed {
-            health.condition = Condition::DiskFull;
-        }
-        if replica.is_overruled() && health.condition != Condition::Removed {
-            health.condition = Condition::Diverged;
-        }
+        health.condition = replica.condition_by(observer);
+        self.publish_raft(observer, raft, now, health);
         // A state on disk that has diverged is not copied (see `disk/saving.rs`), so the transfer would show
         // no progress and no reason.
         if replica.applier.external.is_some() && health.status.diverged.is_some() {
@@ -211,26 +157,21 @@ impl Watch {
         }
     }
 
-    /// Updates the fields of `health` that follow from Raft. The caller must have updated `health.status`
-    /// first.
-    pub(crate) fn publish_raft<C: Payload>(
+    /// Updates the indices and the members in `health`. The caller must have updated `health.status` first.
+    fn publish_raft<C: Payload>(
         &mut self,
+        observer: &Observer,
         raft: &Raft<C>,
-        loads: Loads,
         now: Time,
         health: &mut Vitals,
     ) {
-        self.commit = self.commit.max(raft.commit());
-        health.commit = self.commit;
+        health.commit = observer.commit.max(raft.commit());
         health.last = raft.last().index;
-        self.follow_return(raft, loads, now);
-        self.follow_goal(raft, health.status.applied, loads.max_backlog, now);
-        health.condition = self.condition(raft, loads, health.status.applied.index);
         health.cluster_identity = raft.cluster_identity();
         let members = raft.membership().members().iter().enumerate();
         let present = members.filter(|(_, member)| member.status != Status::Removed);
         health.members.clear();
-        health.members.extend(present.map(|(slot, member)| self.member(raft, slot, member, now)));
+        health.members.extend(present.map(|(slot, member)| observer.member(raft, slot, member, now)));
         health.disk_timeout = raft.config().disk_timeout;
         health.patience = patience(raft);
         self.mark_stuck(now, health);
@@ -270,6 +211,80 @@ impl Watch {
                 member.waits_for = Some(Obstacle::Stuck);
             }
         }
+    }
+}
+
+impl Observer {
+    /// Raft has emitted `notice`.
+    pub fn on_notice(&mut self, notice: &raft::Notice<Operation>) {
+        if let raft::Notice::NotRegistered { peer, reason } = notice {
+            self.rejections.insert(*peer, *reason);
+        }
+    }
+
+    /// Records whether `admit_message` has accepted `message`, in order to report members that reply from the
+    /// wrong store.
+    pub fn on_raft_admission<C: Payload>(
+        &mut self,
+        from: NodeId,
+        message: &raft::Message<C>,
+        is_admitted: bool,
+        raft: &Raft<C>,
+    ) {
+        if let raft::Message::HeartbeatReply { .. } = message {
+            self.strangers.retain(|node| *node != from && raft.membership().get(*node).is_some());
+            self.strangers.extend((!is_admitted).then_some(from));
+        }
+    }
+
+    /// The replica is about to receive `message`. `None` is a message of another layer than Raft.
+    pub fn on_raft_message<C: Payload>(
+        &mut self,
+        from: NodeId,
+        message: Option<&raft::Message<C>>,
+        raft: &Raft<C>,
+        now: Time,
+    ) {
+        // The leader of another cluster may have the same node id as our leader. Raft rejects its messages
+        // only later, in the step, so we must filter them here.
+        let is_foreign = message.is_some_and(|it| raft.is_for_other_store(it));
+        if raft.leader() == Some(from) && !is_foreign {
+            if self.contact.is_some_and(|(_, at)| now.since(at) > patience(raft)) {
+                self.missed = None;
+            }
+            self.contact = Some((from, now));
+            match message {
+                Some(raft::Message::AppendEntries { commit, .. }) => {
+                    self.commit = self.commit.max(*commit);
+                    // The first appends after a partition may have waited in the connection, and name an old
+                    // commit index. So the appends that follow shortly after them count too.
+                    if self.missed.is_none() || self.has_just_returned(raft, now) {
+                        self.missed = Some(self.commit);
+                    }
+                    self.is_commit_hidden = false;
+                }
+                Some(raft::Message::Heartbeat { acknowledged, .. }) => {
+                    self.is_commit_hidden = acknowledged.index == Index(0);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// The replica has taken a step, and has now applied the log up to `applied`.
+    pub(crate) fn on_step<C: Payload>(
+        &mut self,
+        raft: &Raft<C>,
+        loads: Loads,
+        applied: raft::Position,
+        now: Time,
+    ) {
+        self.commit = self.commit.max(raft.commit());
+        if raft.is_leader() {
+            self.contact = Some((raft.id(), now));
+        }
+        self.follow_return(raft, loads, now);
+        self.follow_goal(raft, applied, loads.max_backlog, now);
     }
 
     fn follow_return<C: Payload>(&mut self, raft: &Raft<C>, loads: Loads, now: Time) {
@@ -322,7 +337,7 @@ impl Watch {
         }
     }
 
-    fn condition<C: Payload>(&self, raft: &Raft<C>, loads: Loads, applied: Index) -> Condition {
+    pub(super) fn condition<C: Payload>(&self, raft: &Raft<C>, loads: Loads, applied: Index) -> Condition {
         if let Role::Registering { recorded_by, .. } = raft.role() {
             let is_known = |node| raft.stores().is_some_and(|stores| stores.ids.contains_key(node));
             let others = raft.config().voters.iter().enumerate().filter(|(_, node)| **node != raft.id());

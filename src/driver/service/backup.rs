@@ -19,10 +19,9 @@ use crate::Run;
 use crate::driver::runtime::files::{self, Draft};
 use crate::driver::runtime::{Moment, block_thread, lock};
 use crate::durable::Identity;
+use crate::internal::replicated::UtcTime;
 use crate::internal::replicated::client::{Attempts, RetrySchedule, RetryTiming};
-use crate::internal::replicated::{Asked, UtcTime};
 use crate::raft::Position;
-use crate::replicated::Request;
 use crate::replicated::backup::{BackupFault, BackupStep, BackupSummary, BackupVerifier, BackupWriter};
 use crate::time::Time;
 
@@ -120,9 +119,7 @@ impl Node {
         if let Some(workers) = self.state.workers.get() {
             return self.back_up_database(workers, output, progress);
         }
-        // A read without a query asks the event loop to capture the state. The read is linearizable, so a
-        // node that lags or is partitioned cannot back up an old state.
-        let capture = self.submit(Asked::Read, None, |id| Request::Read { id, query: None });
+        let capture = self.request_backup();
         let mut writer = capture.typed::<Capture>().wait().map_err(|error| {
             // If we are overruled, the read fails before the writer can report that.
             let diverged = lock(&self.state.health).status.diverged;

@@ -239,7 +239,7 @@ impl ClusterMonitor {
             }
             _ => return,
         };
-        lock(&state.health).0.on_notice(&of_raft);
+        lock(&state.health).0.observer.on_notice(&of_raft);
         self.report(Event::Raft(of_raft));
     }
 }
@@ -376,7 +376,7 @@ impl<N: Clustered> Machine for Watched<N> {
         let is_admitted = self.machine.admit_message(from, origin, message);
         if let Some(message) = N::raft_message(message) {
             let raft = self.machine.replica().raft();
-            lock(&self.state.health).0.on_raft_admission(from, message, is_admitted, raft);
+            lock(&self.state.health).0.observer.on_raft_admission(from, message, is_admitted, raft);
         }
         is_admitted
     }
@@ -393,7 +393,12 @@ impl<N: Clustered> Machine for Watched<N> {
             Input::Start => Input::Start,
             Input::Message { from, message } => {
                 let raft = self.machine.replica().raft();
-                lock(&self.state.health).0.on_raft_message(from, N::raft_message(&message), raft, cx.now());
+                lock(&self.state.health).0.observer.on_raft_message(
+                    from,
+                    N::raft_message(&message),
+                    raft,
+                    cx.now(),
+                );
                 Input::Message { from, message }
             }
             Input::Timer(WatchedTimer::Inner(timer)) => Input::Timer(timer),

@@ -6,7 +6,9 @@
 // | `disk/erased.rs` | that trait without its types, and with its panics caught |
 // | `disk/home.rs` | the directories of the database, and its readers |
 // | `disk/files.rs` | a directory becomes the parts of a copy, and these become a directory |
-// | `disk/workers.rs` | the two threads that carry out jobs |
+// | `disk/runner.rs` | the open database, and how it carries out each job |
+// | `disk/workers.rs` | the driver's two threads for those jobs |
+// | `disk/replica.rs`, `disk/relay.rs` | the same machine and jobs in an application's own event loop |
 // | `disk/start.rs` | a node starts |
 // | `disk/backup.rs` | backups, restores and recoveries |
 // | `disk/check.rs` | the test of an application's database |
@@ -17,6 +19,9 @@ pub(crate) mod check;
 mod erased;
 mod files;
 mod home;
+mod relay;
+mod replica;
+mod runner;
 mod start;
 mod state_machine;
 pub(super) mod workers;
@@ -40,13 +45,16 @@ use crate::driver::event_loop::error::NodeError;
 use crate::driver::runtime::metrics::Metrics;
 use crate::driver::runtime::monitor::block_on;
 use crate::id::NodeId;
-use crate::internal::replicated::PreparedCommand;
 use crate::internal::replicated::disk::Echo;
 use crate::raft::{Index, MemberChange, StoreId};
 use crate::replicated::{Cause, CommandNumber, Error, Status};
 
 pub(super) use self::backup::read_survivor;
+pub use self::erased::StateError;
 pub use self::home::ReadGuard;
+pub use self::replica::{
+    DiskBackup, DiskJob, DiskJobResult, DiskNotice, DiskReplica, DiskRequest, OpenDatabase,
+};
 pub(super) use self::start::refuse_database;
 pub use self::state_machine::{Batch, DiskStateMachine, Fallible};
 
@@ -135,20 +143,15 @@ impl<D: DiskStateMachine> DiskService<D> {
 
     /// As [`Service::write_as_leader`].
     pub fn write_as_leader(&self, leadership: &Leadership, command: D::Command) -> Reply<D::Response> {
-        let reply = self.service.write_during(leadership, Self::prepare(&command));
+        let reply = self.service.write_during(leadership, relay::prepare::<D>(&command));
         reply.converted(decode_response::<D::Response>)
     }
 
     fn submit(&self, command: &D::Command, number: Option<CommandNumber>) -> Reply<D::Response> {
         self.service
             .node()
-            .write(Self::prepare(command), number, None)
+            .write(relay::prepare::<D>(command), number, None)
             .converted(decode_response::<D::Response>)
-    }
-
-    fn prepare(command: &D::Command) -> PreparedCommand {
-        let version = D::version_of(command).max(D::MIN_VERSION);
-        PreparedCommand::new(command, D::ENCODING, version, D::may_grow(command))
     }
 
     /// Submits a read that only waits until the database is recent enough, and turns its reply into a
@@ -159,7 +162,7 @@ impl<D: DiskStateMachine> DiskService<D> {
     /// that is current by then.
     fn guard_after(&self, read: fn(&Node, AnyValue) -> Untyped) -> Reply<ReadGuard<D::Reader>> {
         read(self.service.node(), Box::new(Arc::clone(&self.workers))).converted(|value: Value| {
-            let current = value.downcast::<Arc<Workers>>()?.current();
+            let current = value.downcast::<Arc<Workers>>()?.runner.current();
             current.map_or(Some(Err(Error::NotApplied(Cause::Stopped))), |current| {
                 ReadGuard::new(current).map(Ok)
             })

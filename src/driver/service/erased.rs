@@ -144,8 +144,6 @@ pub(super) enum Answer {
     /// The [`Exchange`].
     Given(AnyValue),
     Panicked,
-    /// The read had no query. It only makes sure that the state is current before a backup.
-    Barrier,
 }
 
 /// Wraps the application's state machine. It catches panics in queries, and takes snapshots on another thread
@@ -191,7 +189,7 @@ impl Application for Erased {
     }
 
     fn query(&self, query: Option<AnyValue>) -> Answer {
-        let Some(mut exchange) = query else { return Answer::Barrier };
+        let mut exchange = query.unwrap_or_else(|| Box::new(()));
         let state = lock(&self.state);
         let answered = catch_unwind(AssertUnwindSafe(|| state.query(&mut *exchange)));
         answered.map_or(Answer::Panicked, |()| Answer::Given(exchange))

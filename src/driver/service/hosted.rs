@@ -1,6 +1,7 @@
 //! Wraps the pure `Replica` with what it needs from the driver. It limits the time that one step spends in
 //! the state machine, turns a panic in `apply` into a halt, captures backups, and publishes the health.
 
+use core::ops::{Deref, DerefMut};
 use core::time::Duration;
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -15,14 +16,14 @@ use crate::driver::store::gauge::Reading;
 use crate::id::{LogId, NodeId, RequestId};
 use crate::internal::InnerContext;
 use crate::internal::raft::is_quiet_leader;
-use crate::internal::replicated::disk::{Job, OnDisk};
+use crate::internal::replicated::disk::{DiskMachine, FromDiskMachine, Job};
 use crate::internal::replicated::{
-    Constants, Hooks, PreparedCommand, SnapshotTurns, StopReport, Stopping, TIME_SLICE, Watch, halt,
+    Constants, Hooks, PreparedCommand, Publisher, SnapshotTurns, StopReport, Stopping, TIME_SLICE, halt,
     has_work, hide_priority, set_allowance, set_share,
 };
 use crate::machine::{Capabilities, Context, Effect, EffectOf, Input, InputOf, Machine, Origin};
 use crate::raft::{Cell, Entry};
-use crate::replicated::backup::BackupWriter;
+use crate::replicated::backup::{BackupPermit, BackupWriter};
 use crate::replicated::{Halt, Message, Notice, Operation, Replica, Request, Timer};
 use crate::time::{Delay, Time};
 
@@ -32,20 +33,25 @@ pub(super) type ErasedRequest = Request<PreparedCommand, Option<AnyValue>>;
 /// A replica as the event loop runs it. The replica calls the state machine at most once per step, and we
 /// keep stepping it for up to a [`TIME_SLICE`]. So the limit is real time, and not a number of calls.
 pub(super) struct Hosted {
-    replica: Replica<Erased>,
+    replica: HostedReplica,
     state: Arc<State>,
     space: Reading,
     /// Our share of the host's resources. `None` on a plain node.
     share: Option<Arc<Share>>,
     /// How long the last chunk of a snapshot took to encode.
     chunk_time: Duration,
-    watch: Watch,
+    publisher: Publisher,
     stopping: Option<Stopping>,
     /// The backup requests whose linearizable reads have finished. They wait here while the state is being
     /// copied for another snapshot.
-    backups: Vec<RequestId>,
-    /// Set if the state is on disk.
-    disk: Option<Box<Attachment>>,
+    backups: Vec<(RequestId, BackupPermit)>,
+}
+
+/// A replica alone, or inside the machine of a state on disk.
+#[allow(clippy::large_enum_variant, reason = "a state in memory is the usual case, and needs no indirection")]
+enum HostedReplica {
+    InMemory(Replica<Erased>),
+    OnDisk(Box<Attachment>),
 }
 
 /// What a host grants to one of its groups.
@@ -85,15 +91,14 @@ pub(super) enum Report {
 impl Hosted {
     pub(super) fn new(replica: Replica<Erased>, state: Arc<State>, space: Reading) -> Self {
         Self {
-            replica,
+            replica: HostedReplica::InMemory(replica),
             state,
             space,
             share: None,
             chunk_time: Duration::ZERO,
-            watch: Watch::default(),
+            publisher: Publisher::default(),
             stopping: None,
             backups: Vec::new(),
-            disk: None,
         }
     }
 
@@ -101,12 +106,13 @@ impl Hosted {
         Self { share: Some(share), ..self }
     }
 
-    /// Makes this the replica of a state on disk, whose database has `stamp`.
-    pub(super) fn attach(&mut self, workers: &Arc<Workers>, stamp: Option<&[u8]>) -> Result<(), Halt> {
-        let core = OnDisk::new(&mut self.replica, stamp, workers.state_bytes())?;
-        self.disk = Some(Box::new(Attachment { core, workers: Arc::clone(workers) }));
+    /// Makes this the replica of the state on disk that `workers` have opened.
+    pub(super) fn attach(self, workers: &Arc<Workers>) -> Result<Self, Halt> {
+        let HostedReplica::InMemory(replica) = self.replica else { return Ok(self) };
+        let machine = DiskMachine::new(replica, workers.runner.opening())?;
         self.state.workers.get_or_init(|| Arc::clone(workers));
-        Ok(())
+        let attachment = Box::new(Attachment { machine, workers: Arc::clone(workers) });
+        Ok(Self { replica: HostedReplica::OnDisk(attachment), ..self })
     }
 
     /// Whether we are an idle leader on a host, so that heartbeat replies need not wake the event loop. They
@@ -162,37 +168,36 @@ impl Hosted {
         // `Message::Continue` there, and don't start a time slice on a heartbeat.
         let is_on_host = self.share.is_some();
         let is_hurried = self.is_shared_heartbeat(&input);
-        let Self { replica, backups, watch, disk, .. } = self;
+        let Self { replica, backups, .. } = self;
         let constants = replica.state().constants();
-        let cx = &mut InnerContext::new(cx, |effect, cx| match effect {
-            Effect::Notify { notice: Notice::Answered { id, answer: Answer::Barrier }, .. } => {
-                backups.push(id);
+        // The backup of a state on disk needs only the permit, because its caller copies the database.
+        let captures = matches!(replica, HostedReplica::InMemory(_));
+        let cx = &mut InnerContext::new(cx, |effect: EffectOf<DiskMachine<Erased>>, cx| match effect {
+            Effect::Notify {
+                notice: FromDiskMachine::Replica(Notice::BackupReady { id, permit }), ..
+            } if captures => {
+                backups.push((id, permit));
             }
-            Effect::Notify { notice: Notice::Halted(halt), release } => {
+            Effect::Notify { notice: FromDiskMachine::Replica(Notice::Halted(halt)), release } => {
                 cx.emit(Effect::Notify { notice: Report::Halted(halt, constants), release });
             }
             Effect::Send { message: Message::Continue, .. } if is_on_host => {}
-            effect => {
-                if let Effect::Notify { notice: Notice::Raft(notice), .. } = &effect {
-                    watch.on_notice(notice);
-                }
-                cx.emit(lift(effect));
-            }
+            effect => cx.emit(lift(effect)),
         });
         let begins_slice = matches!(input, Input::Timer(Timer::Work)) || !(is_hurried || has_work(replica));
         let stepped = catch_unwind(AssertUnwindSafe(|| {
-            step_with(replica, disk, input, cx);
+            replica.step(input, cx);
             while begins_slice
                 && has_work(replica)
                 && !replica.state().is_copying_snapshot()
                 && start.elapsed() < TIME_SLICE
             {
-                step_with(replica, disk, Input::Timer(Timer::Work), cx);
+                replica.step(Input::Timer(Timer::Work), cx);
             }
         }));
         if let Err(panic) = stepped {
             let Some(index) = replica.state().applying else { resume_unwind(panic) };
-            halt(replica, Halt::Panicked(index), cx);
+            halt(replica, Halt::Panicked(index), &mut DiskMachine::<Erased>::replica_context(cx));
         }
     }
 
@@ -211,9 +216,9 @@ impl Hosted {
     fn capture(&mut self, cx: &mut impl Context<Self>) {
         if self.replica.halt().is_none()
             && !self.replica.state().is_copying_snapshot()
-            && let Some(id) = self.backups.pop()
+            && let Some((id, permit)) = self.backups.pop()
         {
-            let capture = BackupWriter::new(&self.replica, self.state.runtime.wall_time());
+            let capture = BackupWriter::new(&self.replica, permit);
             // The state has only committed entries, so the capture need not wait for an fsync.
             cx.notify_immediate(Report::Captured(id, Box::new(capture)));
         }
@@ -235,21 +240,43 @@ impl Hosted {
     }
 }
 
-fn step_with(
-    replica: &mut Replica<Erased>,
-    disk: &mut Option<Box<Attachment>>,
-    input: ReplicaInput,
-    cx: &mut impl Context<Replica<Erased>>,
-) {
-    match disk {
-        Some(disk) => disk.step(replica, input, cx),
-        None => replica.step(input, cx),
+impl HostedReplica {
+    fn step(&mut self, input: ReplicaInput, cx: &mut impl Context<DiskMachine<Erased>>) {
+        match self {
+            Self::InMemory(replica) => replica.step(input, &mut DiskMachine::<Erased>::replica_context(cx)),
+            Self::OnDisk(disk) => disk.step(input, cx),
+        }
     }
 }
 
-fn lift(effect: EffectOf<Replica<Erased>>) -> EffectOf<Hosted> {
+impl Deref for HostedReplica {
+    type Target = Replica<Erased>;
+
+    fn deref(&self) -> &Replica<Erased> {
+        match self {
+            Self::InMemory(replica) => replica,
+            Self::OnDisk(disk) => &disk.machine.replica,
+        }
+    }
+}
+
+impl DerefMut for HostedReplica {
+    fn deref_mut(&mut self) -> &mut Replica<Erased> {
+        match self {
+            Self::InMemory(replica) => replica,
+            Self::OnDisk(disk) => &mut disk.machine.replica,
+        }
+    }
+}
+
+fn lift(effect: EffectOf<DiskMachine<Erased>>) -> EffectOf<Hosted> {
     match effect {
-        Effect::Notify { notice, release } => Effect::Notify { notice: Report::Replica(notice), release },
+        Effect::Notify { notice: FromDiskMachine::Replica(notice), release } => {
+            Effect::Notify { notice: Report::Replica(notice), release }
+        }
+        Effect::Notify { notice: FromDiskMachine::Job(job), release } => {
+            Effect::Notify { notice: Report::Job(job), release }
+        }
         Effect::Persist(record) => Effect::Persist(record),
         Effect::Send { to, message, release } => Effect::Send { to, message, release },
         Effect::SetTimer { timer, after } => Effect::SetTimer { timer: HostedTimer::Replica(timer), after },
@@ -282,9 +309,7 @@ impl Machine for Hosted {
     }
 
     fn admit_message(&mut self, from: NodeId, origin: Option<Origin>, message: &Self::Message) -> bool {
-        let is_admitted = self.replica.admit_message(from, origin, message);
-        self.watch.on_admission(from, message, is_admitted, self.replica.raft());
-        is_admitted
+        self.replica.admit_message(from, origin, message)
     }
 
     fn is_urgent(message: &Message) -> bool {
@@ -296,10 +321,7 @@ impl Machine for Hosted {
         let Some(input) = self.lower(input, cx) else { return };
         let start = Stopwatch::start();
         let is_request = matches!(input, Input::Request(_));
-        if let Input::Message { from, message } = &input {
-            self.watch.on_message(*from, message, self.replica.raft(), cx.now());
-        }
-        if let (Input::Timer(Timer::Clock), Some(disk)) = (&input, &self.disk) {
+        if let (Input::Timer(Timer::Clock), HostedReplica::OnDisk(disk)) = (&input, &self.replica) {
             disk.workers.watch_checkpoint(&self.state);
         }
         let is_start = matches!(input, Input::Start);
@@ -319,7 +341,6 @@ impl Machine for Hosted {
             self.chunk_time = start.elapsed();
         }
         if is_start {
-            self.step_replica(Input::Request(Request::CatchUp), start, cx);
             self.report_space(start, cx);
         }
         if !self.backups.is_empty() {
@@ -328,17 +349,14 @@ impl Machine for Hosted {
         if self.state.is_stopping.load(Ordering::Relaxed) {
             self.continue_stop(start, cx);
         }
-        while let Some((job, release)) = self.disk.as_mut().and_then(|disk| disk.core.take_job()) {
-            cx.emit(Effect::Notify { notice: Report::Job(job), release });
-        }
         self.state.feed.publish(self.replica.applied(), self.replica.leadership());
         // Don't publish the health after a request. Requests are the most frequent input, and a message or
         // timer that does publish it follows soon.
         if !is_request {
             let mut health = lock(&self.state.health);
-            self.watch.publish(&self.replica, cx.now(), &mut health);
-            if let Some(disk) = &self.disk {
-                health.condition = disk.core.condition(health.condition.clone(), cx.now());
+            self.publisher.publish(&self.replica, cx.now(), &mut health);
+            if let HostedReplica::OnDisk(disk) = &self.replica {
+                health.condition = disk.machine.on_disk.condition(health.condition.clone(), cx.now());
             }
             health.at = self.state.runtime.now();
         }

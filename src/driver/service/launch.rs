@@ -22,7 +22,7 @@ use crate::driver::store::Store;
 use crate::driver::store::gauge::{Gauge, Reading};
 use crate::durable::{DurableState, RecoverError};
 use crate::id::NodeId;
-use crate::internal::replicated::{AddressBook, Watch};
+use crate::internal::replicated::{AddressBook, Publisher};
 use crate::machine::Machine;
 use crate::raft::{Cell, Entry, Role};
 use crate::replicated::{Config, Member, Operation, Replica};
@@ -51,8 +51,9 @@ impl Setup {
         let application = empty(&self).map_err(StartError::Options)?.constants().name;
         let tenancy = store.directory().map(|directory| Tenancy::check(directory, application));
         let tenancy = tenancy.transpose().map_err(StartError::Store)?;
-        self.launch_prepared(store, empty, &mut |_| {
-            tenancy.as_ref().map_or(Ok(()), Tenancy::record).map_err(StartError::Store)
+        self.launch_prepared(store, empty, &mut |hosted| {
+            tenancy.as_ref().map_or(Ok(()), Tenancy::record).map_err(StartError::Store)?;
+            Ok(hosted)
         })
     }
 
@@ -61,7 +62,7 @@ impl Setup {
         self,
         store: ReplicaStore,
         empty: EmptyState,
-        prepare: &mut dyn FnMut(&mut Hosted) -> Result<(), StartError>,
+        prepare: &mut dyn FnMut(Hosted) -> Result<Hosted, StartError>,
     ) -> Result<SharedNode, StartError> {
         self.validate().map_err(StartError::Options)?;
         let prototype = empty(&self).map_err(StartError::Options)?;
@@ -69,8 +70,8 @@ impl Setup {
         let mut gauge = Gauge::default();
         gauge.measure(&store);
         let site = Site::new(&options, nodes, false);
-        let (mut hosted, router) = site.recover(config, prototype, &store, Arc::clone(&gauge.reading))?;
-        prepare(&mut hosted)?;
+        let (hosted, router) = site.recover(config, prototype, &store, Arc::clone(&gauge.reading))?;
+        let hosted = prepare(hosted)?;
         let state = Arc::clone(&router.state);
         let handle = launch_gauged(options, hosted, store, router, Some(gauge))?;
         // Stop dialling removed members that no longer answer. Only a plain node does this, because on a host
@@ -135,7 +136,7 @@ impl Site {
         );
         let view = View::new(book);
         let router =
-            Router::new(self, replica.config(), view, Watch::first_vitals(&replica, self.runtime.now()));
+            Router::new(self, replica.config(), view, Publisher::first_vitals(&replica, self.runtime.now()));
         if matches!(replica.raft().role(), Role::Registering { .. }) {
             router.report(Event::Registering);
         }

@@ -70,6 +70,13 @@ impl Node {
         self.submit_within(timeout, Asked::Read, |id| Request::Read { id, query: Some(exchange) })
     }
 
+    /// Makes the linearizable read that a backup needs, so that a node that lags or is partitioned cannot back
+    /// up an old state. The reply is the permit for a state on disk, and otherwise the captured state.
+    pub(super) fn request_backup(&self) -> Untyped {
+        let unix_time = self.state.runtime.wall_time();
+        self.submit(Asked::Read, None, |id| Request::Backup { id, unix_time })
+    }
+
     pub(super) fn read_local(&self, exchange: AnyValue) -> Untyped {
         self.submit(Asked::Read, None, |id| Request::ReadLocal { id, query: Some(exchange) })
     }
@@ -129,8 +136,8 @@ impl Node {
             health.peers = answered_connections(&*self.handle.shared.peers);
         }
         if let Some(workers) = self.state.workers.get() {
-            health.checkpoint_busy_for = workers.checkpoint_busy_for();
-            health.retained_directories = workers.retained_directories();
+            health.checkpoint_busy_for = workers.runner.checkpoint_busy_for();
+            health.retained_directories = workers.runner.retained_directories();
         }
         #[cfg(feature = "driver-tls")]
         let health = health.with_tls(self.state.tls.as_ref());

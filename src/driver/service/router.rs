@@ -363,6 +363,7 @@ impl Waiter {
             (Notice::SessionOpened { session, .. }, Some(closer)) => {
                 Ok(Value::new(Session::new(session, closer)))
             }
+            (Notice::BackupReady { permit, .. }, _) => Ok(Value::new(permit)),
             (Notice::Page { data, .. }, _) => Ok(Value::new(data)),
             (Notice::Status { status, .. }, _) => Ok(Value::new(status)),
             _ => Ok(Value::new(())),

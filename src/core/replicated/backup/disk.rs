@@ -13,7 +13,7 @@ use core::time::Duration;
 use super::format::{BLOCK_BYTES, Chain, Decoder, Header};
 use super::founder::next_index;
 use super::survivor::Survivor;
-use super::{BackupFault, BackupSummary, Item, NewCluster, Restored, StoreRecord};
+use super::{BackupFault, BackupPermit, BackupSummary, Item, NewCluster, Restored, StoreRecord};
 use crate::durable::{DurableState, IDENTITY, Identity, Recover};
 use crate::raft::snapshot::founding::Founding;
 use crate::raft::{self, Cell, Entry, Position, Raft, Term};
@@ -42,25 +42,26 @@ pub struct CopyWriter {
 }
 
 impl CopyWriter {
-    /// Begins a backup of the copy that has `stamp`. Make that copy after a linearizable read.
+    /// Begins a backup of the copy that has `stamp`. Make that copy once you have `permit`.
     ///
     /// # Errors
-    /// The copy has no valid stamp.
+    /// The copy has no valid stamp, or is older than the permit.
     pub fn new(
         source: Identity,
         application: &str,
         stamp: Option<&[u8]>,
-        unix_time: Duration,
+        permit: &BackupPermit,
     ) -> Result<Self, BackupFault> {
         let stamp =
             Stamp::decode(stamp.ok_or(BackupFault::NothingApplied)?).map_err(BackupFault::Incompatible)?;
-        let Stamp { last, version, .. } = stamp;
+        let Stamp { cluster, last, version, .. } = stamp;
+        permit.check(cluster, last.index)?;
         let header = Header {
             source,
             application: application.into(),
             last,
             version,
-            unix_seconds: unix_time.as_secs(),
+            unix_seconds: permit.unix_time.as_secs(),
         };
         let mut output = Vec::new();
         let has_pages = false;

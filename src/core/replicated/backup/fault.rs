@@ -47,12 +47,16 @@ pub enum BackupFault {
     Setup(ConfigError),
     /// The records of the surviving store contradict each other.
     Recover(RecoverError),
+    /// The [permit](super::BackupPermit) is that of another cluster, or of a replica that had applied more. This one may have
+    /// restarted since.
+    OtherPermit,
 }
 
 impl fmt::Display for BackupFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NothingApplied => f.write_str("this node has applied no entry yet: wait for the answer to a read"),
+            Self::NothingApplied => f.write_str("this node has applied no entry yet: request the backup again"),
+            Self::OtherPermit => f.write_str("the permit is that of another replica, or from before a restart: request the backup again"),
             Self::Halted(halt) => write!(f, "this node has halted, so back up another one: {halt}"),
             Self::Diverged(since) => write!(
                 f,

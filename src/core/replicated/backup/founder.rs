@@ -49,7 +49,8 @@ impl NewCluster {
     /// The snapshot is stored in chunks, and each must fit into a message when a member joins.
     ///
     /// # Errors
-    /// [`BackupFault::Setup`]: the configuration is invalid or names other voters, or `store` has records.
+    /// [`BackupFault::Setup`]: the configuration is invalid or names other voters, or `store` has records of a node, or of a
+    /// restore that had begun to write its state.
     pub fn new(
         mut founder: Member,
         store: &(impl DurableState<Cell, Entry<Operation>> + ?Sized),
@@ -76,6 +77,21 @@ impl NewCluster {
             "must name only {me}, as a voter: restore one node, and let the others join it"
         );
         Ok(())
+    }
+
+    /// The record that keeps a replica from starting on the new store, until a restore completes it. It does not
+    /// name an owner, so that `new` accepts the store again if the source turns out to be unusable.
+    pub(crate) fn unfinished_mark(&self) -> StoreRecord {
+        let Member { me, config } = &self.member;
+        let [mark, _owner] = Founding::new(config.raft_member(*me), Position::default()).first_records();
+        mark
+    }
+
+    /// Lowers the highest version that the new cluster accepts to `version`.
+    #[cfg(feature = "std")]
+    pub(crate) fn limit_version(&mut self, version: u32) {
+        let config = Arc::make_mut(&mut self.member.config);
+        config.max_version = config.max_version.min(version);
     }
 
     /// Checks that the new cluster has a different id than the `old` one. Otherwise a leftover node of the

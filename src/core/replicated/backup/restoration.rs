@@ -18,19 +18,28 @@ use crate::replicated::detached::Detached;
 /// Produces the first store of a [new cluster](NewCluster) of the [state machine](crate::replicated::StateMachine) `S`, from a
 /// backup or from a surviving store `D`. It holds the state in memory, but not the archive.
 ///
-/// No record is returned before the whole state is read and verified. Pages of an archive are verified while they are written.
-/// A replica refuses to recover from an unfinished store: after an error or a crash, begin again with an empty one. An error
-/// before the first record leaves the store empty, so start a replica only after [`Done`](RestorationStep::Done).
+/// The first step marks the store as unfinished, before the source is read, and only the last record completes it. A replica
+/// refuses to recover from an unfinished store. So a corrupt source or a crash cannot lead to an empty cluster.
+///
+/// No further record is returned before the whole state is read and verified, and until then another restoration can use the
+/// same store. Pages of an archive are verified while they are written.
 pub struct Restoration<'a, S: Application, D: ?Sized = Image<Cell, Entry<Operation>>> {
     cluster: NewCluster,
     source: Source<'a, D>,
     phase: Phase<S>,
+    /// Whether a step has marked the store as unfinished.
+    is_marked: bool,
     /// The progress that the next step reports, after the caller has carried out a `Write`.
     written: Option<Progress>,
 }
 
 enum Source<'a, D: ?Sized> {
-    Backup { decoder: Decoder, total_bytes: Option<u64> },
+    Backup {
+        decoder: Decoder,
+        total_bytes: Option<u64>,
+    },
+    /// The store of a survivor, before its first read.
+    Unopened(&'a D),
     Survivor(Survivor<'a, D>),
 }
 
@@ -65,7 +74,7 @@ impl<S: Application> Restoration<'static, S> {
     /// Restores a backup into the `empty` state. The size of the file, if it is known, appears in reports.
     pub fn from_backup(cluster: NewCluster, empty: S, total_bytes: Option<u64>) -> Self {
         let source = Source::Backup { decoder: Decoder::default(), total_bytes };
-        Self { cluster, source, phase: Phase::Beginning(empty), written: None }
+        Self { cluster, source, phase: Phase::Beginning(empty), is_marked: false, written: None }
     }
 }
 
@@ -76,13 +85,9 @@ impl<'a, S: Application, D: DurableState<Cell, Entry<Operation>> + ?Sized> Resto
     /// acknowledged may take effect. Among several survivors, choose the one with the greatest [`last`](Restored::last).
     ///
     /// The records do not name their application, so you must pass the state machine that wrote them.
-    ///
-    /// # Errors
-    /// The store is empty, unusable or of no service, or it has the id of the new cluster.
-    pub fn from_survivor(cluster: NewCluster, empty: S, survivor: &'a D) -> Result<Self, BackupFault> {
-        let (survivor, header) = Survivor::open(survivor)?;
-        let phase = Phase::begin(&cluster, empty, header, None)?;
-        Ok(Self { cluster, source: Source::Survivor(survivor), phase, written: None })
+    pub const fn from_survivor(cluster: NewCluster, empty: S, survivor: &'a D) -> Self {
+        let source = Source::Unopened(survivor);
+        Self { cluster, source, phase: Phase::Beginning(empty), is_marked: false, written: None }
     }
 
     /// Passes the next bytes of the backup, any number of them. As with `Read::read`, no bytes mean the end of the file.
@@ -95,8 +100,11 @@ impl<'a, S: Application, D: DurableState<Cell, Entry<Operation>> + ?Sized> Resto
     /// The next thing to do.
     ///
     /// # Errors
-    /// The source is damaged, or does not fit the state machine or the new cluster.
+    /// The source is empty, damaged or of no service, or does not fit the state machine or the new cluster.
     pub fn next_step(&mut self) -> Result<RestorationStep, BackupFault> {
+        if !replace(&mut self.is_marked, true) {
+            return Ok(write(self.cluster.unfinished_mark()));
+        }
         if let Some(progress) = self.written.take() {
             return Ok(RestorationStep::Report(Stage::Writing, progress));
         }
@@ -124,6 +132,11 @@ impl<'a, S: Application, D: DurableState<Cell, Entry<Operation>> + ?Sized> Resto
                 return Ok(Some(RestorationStep::Write(records)));
             }
             (_, Source::Backup { decoder, .. }) => decoder.next_item()?,
+            (_, Source::Unopened(store)) => {
+                let (survivor, header) = Survivor::open(*store)?;
+                self.source = Source::Survivor(survivor);
+                Some(Item::Header(header))
+            }
             (_, Source::Survivor(survivor)) => Some(survivor.next_item()?),
         };
         match item {
@@ -163,7 +176,8 @@ impl<'a, S: Application, D: DurableState<Cell, Entry<Operation>> + ?Sized> Resto
         match (replace(&mut self.phase, Phase::Failed(OUT_OF_ORDER)), item) {
             (Phase::Beginning(empty), Item::Header(header)) => {
                 let age = self.cluster.unix_time.as_secs().saturating_sub(header.unix_seconds);
-                self.phase = Phase::begin(&self.cluster, empty, header, Some(Duration::from_secs(age)))?;
+                let age = matches!(self.source, Source::Backup { .. }).then_some(Duration::from_secs(age));
+                self.phase = Phase::begin(&self.cluster, empty, header, age)?;
                 Ok(None)
             }
             (Phase::Reading { source, age, state }, Item::StateEnd) => {
@@ -217,6 +231,7 @@ impl<D: ?Sized> Source<'_, D> {
             Self::Backup { decoder, total_bytes } => {
                 Progress { done: decoder.chain.bytes, total: *total_bytes }
             }
+            Self::Unopened(_) => return None,
             Self::Survivor(survivor) => Progress { done: survivor.snapshot_bytes, total: None },
         };
         (progress.done > 0).then_some(RestorationStep::Report(Stage::Reading, progress))

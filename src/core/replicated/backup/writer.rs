@@ -5,15 +5,45 @@ use core::fmt;
 use core::mem::take;
 use core::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use super::format::{BLOCK_BYTES, Chain, Header};
 use super::{BackupFault, BackupSummary, Progress};
 use crate::Run;
 use crate::durable::Identity;
+use crate::id::ClusterId;
+use crate::raft::Index;
 use crate::replicated::application::Application;
 use crate::replicated::archive::Sealed;
 use crate::replicated::codec::Encoder;
 use crate::replicated::replica::EncoderOf;
 use crate::replicated::{Halt, Replica, Status};
+
+/// The proof that a replica has had every write that was acknowledged before a
+/// [`Request::Backup`](crate::replicated::Request::Backup). Without it, a replica that lags or is cut off would save an old state.
+///
+/// A backup takes its time from that request. So even one that begins much later has all writes before its recorded time.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct BackupPermit {
+    pub(crate) cluster: ClusterId,
+    /// An entry at or after all of those writes.
+    pub(crate) index: Index,
+    pub(crate) unix_time: Duration,
+}
+
+impl BackupPermit {
+    /// Fails unless a state of `cluster` that ends at `last` has all writes that this permit promises.
+    pub(super) fn check(&self, cluster: ClusterId, last: Index) -> Result<(), BackupFault> {
+        if cluster == self.cluster && last >= self.index { Ok(()) } else { Err(BackupFault::OtherPermit) }
+    }
+}
+
+impl<S: Application> Replica<S> {
+    /// A permit for the present state. The caller must have confirmed that state with a linearizable read.
+    pub(in crate::replicated) fn permit_backup(&self, unix_time: Duration) -> BackupPermit {
+        BackupPermit { cluster: self.raft().config().cluster, index: self.applied(), unix_time }
+    }
+}
 
 /// Produces the bytes of a backup of the [state machine](crate::replicated::StateMachine) `S`. The replica goes on meanwhile.
 pub struct BackupWriter<S: Application> {
@@ -49,14 +79,11 @@ pub enum BackupStep {
 
 impl<S: Application> BackupWriter<S> {
     /// Takes a [snapshot](crate::replicated::StateMachine::snapshot) of what `replica` has applied, without its sessions.
-    /// `unix_time` is the wall clock.
-    ///
-    /// Call this after the answer to a [`Request::Read`](crate::replicated::Request::Read). The backup then has every write that
-    /// was acknowledged before that request. Without the read, a replica that lags or is cut off saves an old state.
+    /// `permit` comes from its [`Notice::BackupReady`](crate::replicated::Notice::BackupReady).
     ///
     /// # Errors
-    /// The replica has applied nothing, has halted, or has diverged.
-    pub fn new(replica: &Replica<S>, unix_time: Duration) -> Result<Self, BackupFault> {
+    /// The replica has halted or diverged, or it lacks entries that the replica of the permit had.
+    pub fn new(replica: &Replica<S>, permit: BackupPermit) -> Result<Self, BackupFault> {
         let status = replica.status();
         if let Some(halt) = replica.halt() {
             return Err(BackupFault::Halted(halt));
@@ -65,6 +92,7 @@ impl<S: Application> BackupWriter<S> {
             return Err(BackupFault::NothingApplied);
         }
         refuse_diverged(&status)?;
+        permit.check(replica.raft().config().cluster, status.applied.index)?;
         let state = &replica.applier.state;
         let constants = state.application.constants();
         let header = Header {
@@ -72,7 +100,7 @@ impl<S: Application> BackupWriter<S> {
             application: constants.name.into(),
             last: status.applied,
             version: status.version,
-            unix_seconds: unix_time.as_secs(),
+            unix_seconds: permit.unix_time.as_secs(),
         };
         let mut output = Vec::new();
         let chain = Chain::begin(&header, state.sealed.pages > 0, &mut output)?;

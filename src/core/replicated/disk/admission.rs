@@ -68,6 +68,9 @@ impl Admission {
             Request::ReadCaughtUp { id, query } if is_unconfirmed => {
                 (&mut self.linearizable, id, Task::ReadCaughtUp(query))
             }
+            Request::Backup { id, unix_time } if is_unconfirmed => {
+                (&mut self.linearizable, id, Task::Backup(unix_time))
+            }
             request => return Some(request),
         };
         if let Some(key) = replica.admit(Pending::new(id, task).with_deadline(deadline), cx) {

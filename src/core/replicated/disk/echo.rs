@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::machine::Never;
 use crate::raft::Index;
-use crate::replicated::{Cause, Data, Encoded, Error, StateMachine};
+use crate::replicated::{Cause, Data, Encoded, Error, Notice, StateMachine};
 use crate::wire::Encoding;
 
 /// The encoded response of the database to a command. `None` if we never saw the response, because the
@@ -29,6 +29,35 @@ impl Response {
         // Encoding bytes cannot fail. If it did, the empty fallback would halt the replica as unreadable, and
         // not give a wrong answer.
         Encoded::new(self).unwrap_or_else(|| Encoded(Arc::from([])))
+    }
+}
+
+/// Converts a notice for the application: decodes a response, and answers a read with the result of `read`,
+/// which is `None` once the database is closed.
+pub fn typed_notice<R: Data, A>(
+    notice: Notice<Response, ()>,
+    read: impl FnOnce() -> Option<A>,
+) -> Notice<R, A> {
+    match notice {
+        Notice::Applied { id, response } => match response.decode() {
+            Ok(response) => Notice::Applied { id, response },
+            Err(error) => Notice::Failed { id, error },
+        },
+        Notice::Answered { id, answer: () } => match read() {
+            Some(answer) => Notice::Answered { id, answer },
+            None => Notice::Failed { id, error: Error::NotApplied(Cause::Stopped) },
+        },
+        Notice::SessionOpened { id, session } => Notice::SessionOpened { id, session },
+        Notice::Done { id } => Notice::Done { id },
+        Notice::Status { id, status } => Notice::Status { id, status },
+        Notice::Failed { id, error } => Notice::Failed { id, error },
+        Notice::Raft(notice) => Notice::Raft(notice),
+        Notice::SnapshotFailed => Notice::SnapshotFailed,
+        Notice::Halted(halt) => Notice::Halted(halt),
+        Notice::Diverged { peer, index } => Notice::Diverged { peer, index },
+        Notice::Outdated { peer, level } => Notice::Outdated { peer, level },
+        Notice::Page { id, data } => Notice::Page { id, data },
+        Notice::BackupReady { id, permit } => Notice::BackupReady { id, permit },
     }
 }
 

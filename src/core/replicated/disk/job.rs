@@ -30,6 +30,8 @@ pub enum Job {
     DeleteCopy,
     /// Informs the operator that a follower waits for a copy, which does not fit on this disk.
     ReportNoRoom { needed_bytes: u64, free_bytes: u64 },
+    /// Measures the database. It changes nothing, so another job may be handed out before it has finished.
+    Measure,
 }
 
 impl Job {
@@ -61,6 +63,7 @@ pub enum JobResult {
     CopyDeleted,
     /// A checkpoint or a read has failed. The node continues.
     CopyFailed,
+    Measured,
 }
 
 /// The commands of one database transaction. There may be none, because entries without a command must

@@ -172,15 +172,17 @@ impl<S: Application> Replica<S> {
             && let Some(key) = self.ready_read()
         {
             self.budget.spend();
-            if let Some(Pending {
-                id,
-                task: Task::Read(query) | Task::ReadLocal(query) | Task::ReadCaughtUp(query),
-                ..
-            }) = self.finish(key, cx)
-            {
-                // The read index is applied and the state has only committed entries, so the answer need not
-                // wait for an fsync.
-                cx.notify_immediate(Notice::Answered { id, answer: self.state().query(query) });
+            let Some(Pending { id, task, .. }) = self.finish(key, cx) else { continue };
+            // The read index is applied and the state has only committed entries, so the answer need not wait
+            // for an fsync.
+            match task {
+                Task::Read(query) | Task::ReadLocal(query) | Task::ReadCaughtUp(query) => {
+                    cx.notify_immediate(Notice::Answered { id, answer: self.state().query(query) });
+                }
+                Task::Backup(unix_time) => {
+                    cx.notify_immediate(Notice::BackupReady { id, permit: self.permit_backup(unix_time) });
+                }
+                Task::Write { .. } | Task::Open | Task::Page | Task::Admin => {}
             }
         }
     }

@@ -4,6 +4,8 @@
 //! by itself how much of its log it had applied, and a local read could go back in time. To catch up, it
 //! makes one linearizable read. The index of that read, the [fence](Fence), is at least as high as anything
 //! that the node had applied before.
+//!
+//! A replica makes that read as soon as it knows a leader. At its first `ReadCaughtUp`, the majority may be gone.
 
 use super::dispatch::Fence;
 use super::pending::{FENCE, Key, Pending, Task, Wait};
@@ -40,6 +42,12 @@ impl<S: Application> Replica<S> {
             Fence::At(fence) => self.pending.set_wait(key, Wait::Applied(fence)),
             Fence::Unknown | Fence::Reading => self.catch_up(cx),
         }
+    }
+
+    /// For model checks: postpones the read of the fence until a request needs it. That read would multiply the
+    /// states of each world with a restart, also of those in which nothing depends on it.
+    pub(crate) const fn defer_catching_up(&mut self) {
+        self.is_catching_up = false;
     }
 
     pub(in crate::replicated) fn catch_up(&mut self, cx: &mut impl Context<Self>) {

@@ -77,7 +77,7 @@ impl<S: Application> Replica<S> {
                 return self.read_local(id, query, cx);
             }
             Request::ReadCaughtUp { id, query } => (id, Task::ReadCaughtUp(query)),
-            Request::CatchUp => return self.catch_up(cx),
+            Request::Backup { id, unix_time } => (id, Task::Backup(unix_time)),
             Request::Status { id } => {
                 // The status is only a diagnostic, so it need not wait for an fsync.
                 return cx.notify_immediate(Notice::Status { id, status: self.status() });
@@ -211,7 +211,7 @@ impl<S: Application> Replica<S> {
                 self.pending.set_sent(key, Wait::Number(number.session, number.number), self.departure());
                 self.send_to_leader(Operation::Write { command, number: Some(number) }, cx);
             }
-            (Task::Read(_), Wait::Attempt) => {
+            (Task::Read(_) | Task::Backup(_), Wait::Attempt) => {
                 self.pending.set_wait(key, Wait::Raft);
                 self.applier.request(raft::Request::Read { id: key }, cx);
             }

@@ -2,6 +2,7 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::probe::Departure;
 use crate::Payload;
@@ -53,6 +54,8 @@ pub(in crate::replicated) enum Task<Q> {
     ReadLocal(Q),
     /// A local read that waits for the [fence](super::dispatch::Fence).
     ReadCaughtUp(Q),
+    /// A linearizable read without a query, for a backup with this Unix time.
+    Backup(Duration),
     Open,
     Page,
     /// A membership change or a leadership transfer. It is never retried.
@@ -140,7 +143,8 @@ impl<Q> Pending<Q> {
             // Even if we never sent this attempt, the client may have sent the same number through another
             // node.
             (Task::Write { number: Some(_), .. }, _) => Error::Unknown(cause),
-            (Task::Read(_) | Task::ReadLocal(_) | Task::ReadCaughtUp(_) | Task::Open | Task::Page, _)
+            (Task::Read(_) | Task::ReadLocal(_) | Task::ReadCaughtUp(_) | Task::Backup(_), _)
+            | (Task::Open | Task::Page, _)
             | (_, Wait::Attempt | Wait::Window(_)) => Error::NotApplied(cause),
             _ => Error::Unknown(cause),
         }

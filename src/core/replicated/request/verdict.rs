@@ -64,7 +64,7 @@ impl Asked {
     pub fn check<R, A>(self, notice: &Notice<R, A>) -> Result<(), Error> {
         match (self, notice) {
             (Self::Write | Self::Attempt, Notice::Applied { .. })
-            | (Self::Read, Notice::Answered { .. })
+            | (Self::Read, Notice::Answered { .. } | Notice::BackupReady { .. })
             | (Self::Page, Notice::Page { .. })
             | (Self::Session, Notice::SessionOpened { .. })
             | (Self::Members | Self::Transfer, Notice::Done { .. })

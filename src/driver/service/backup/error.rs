@@ -136,7 +136,7 @@ impl From<BackupFault> for BackupError {
         match fault {
             // These should not occur, because the linearizable read before a backup fails at such a node.
             // Report them as that failure.
-            BackupFault::NothingApplied | BackupFault::Halted(_) => {
+            BackupFault::NothingApplied | BackupFault::Halted(_) | BackupFault::OtherPermit => {
                 Self::Request(Error::NotApplied(Cause::Stopped))
             }
             BackupFault::NotEncodable => Self::NotEncodable,

@@ -2,6 +2,7 @@
 //! core's [`Restoration`] produces the records, and this file does the I/O.
 
 use core::fmt;
+use core::mem::take;
 use std::io::{Read, Seek};
 use std::path::Path;
 
@@ -93,7 +94,7 @@ impl Setup {
     /// As [`restore`](Self::restore), from any reader into any store without records, for [`start_with`](Self::start_with).
     ///
     /// # Errors
-    /// [`BackupError`]. Pages of an archive are verified while they are written. After damage there, the store refuses to start.
+    /// [`BackupError`]. After a failure or a crash, no node starts on the store, unless the setup itself was rejected.
     pub fn restore_with<S: Served>(
         &self,
         mut backup: impl Read,
@@ -245,7 +246,7 @@ impl Setup {
         let (cluster, empty) = self.new_cluster(&Image::default(), empty)?;
         let application = empty.constants().name;
         Tenancy::check(survivor, application).map_err(BackupError::Store)?;
-        let restoration = Restoration::from_survivor(cluster, empty, store)?;
+        let restoration = Restoration::from_survivor(cluster, empty, store);
         let Some(directory) = directory else {
             return carry_out(restoration, &mut std::io::empty(), &mut |_| Ok(()), progress);
         };
@@ -270,8 +271,11 @@ impl Setup {
         Ok((cluster, Erased::new(state, self.options.runtime.clone())))
     }
 
-    /// Returns a function that writes records to a store in `directory`. Its first call creates the store,
+    /// Returns a function that writes records to a store in `directory`. Its second call creates the store,
     /// and records the name of the `application`.
+    ///
+    /// The first call has only the mark of an unfinished store, which the second one repeats. No node starts in a
+    /// directory without a store, so we skip that call, and an unusable source leaves nothing behind.
     fn new_store(
         &self,
         directory: &Path,
@@ -279,7 +283,11 @@ impl Setup {
         application: &'static str,
     ) -> impl FnMut(&[Record<Cell, Stored>]) -> Result<(), StoreError> {
         let mut created = None::<WalStore<Cell, Stored>>;
+        let mut is_first = true;
         move |records| {
+            if take(&mut is_first) {
+                return Ok(());
+            }
             if let Some(store) = &mut created {
                 return store.write(records);
             }

@@ -1,16 +1,18 @@
 //! Backups, restores and recoveries of a state on disk. The core's `backup/disk.rs` decides the format and
 //! the order of steps, and this file does the I/O.
 
-use std::io::{Read, Seek, Write};
+use std::io::{self, Read, Seek, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use super::DiskStateMachine;
 use super::erased::{Kind, StateError, kind_of};
 use super::files::Packer;
 use super::home::{HOME, Home, OpenState, current_in};
+use super::runner::JobRunner;
 use super::start::{lacks_database, refuse_simulation};
 use super::workers::Workers;
+use super::{DiskStateMachine, Fallible};
+use crate::config::ConfigError;
 use crate::driver::runtime::directory::{HEAD, Permissions};
 use crate::driver::runtime::{files, lock, random, tree};
 use crate::driver::service::backup::{BUFFER_BYTES, Reporter, read_some};
@@ -22,12 +24,14 @@ use crate::driver::store::wal_store::{StoreReader, WalStore};
 use crate::driver::store::{Store, StoreError};
 use crate::durable::{Identity, Image, Record};
 use crate::internal::replicated::disk::{CopyWriter, Database, EncodedBatch, FilePart, Rebuild, last_entry};
-use crate::internal::replicated::progress_of;
-use crate::raft::{Cell, Entry, Position, StoreId};
-use crate::replicated::backup::NewCluster;
+use crate::internal::replicated::{begin_rebuild, progress_of};
+use crate::raft::{Cell, Entry, Index, Position, StoreId};
+use crate::replicated::backup::{BackupPermit, NewCluster};
 use crate::replicated::{Member, Operation};
 
 type Stored = Entry<Operation>;
+/// Makes records durable in a store of the application.
+type WriteRecords<'a> = &'a mut dyn FnMut(&[Record<Cell, Stored>]) -> Fallible;
 
 impl Node {
     /// Writes a backup from a checkpoint.
@@ -37,25 +41,36 @@ impl Node {
         output: &mut dyn Write,
         progress: Reporter<'_>,
     ) -> Result<BackupInfo, BackupError> {
-        // Fail if this replica has diverged, because a restore cannot tell a wrong state from a right one. We
-        // check again at the end, since a divergence may be found while we write.
-        let refuse_diverged = || {
-            lock(&self.state.health)
-                .status
-                .diverged
-                .map_or(Ok(()), |since| Err(BackupError::Diverged { since }))
-        };
-        // Make a linearizable read first, so that a node that lags or is partitioned cannot back up an old
-        // state.
-        let read = self.read(Box::new(())).typed::<()>().wait();
+        let diverged = || lock(&self.state.health).status.diverged;
+        let permit = self.request_backup().typed::<BackupPermit>().wait();
         // If we are overruled, the read has failed too, but this error says more.
-        refuse_diverged()?;
-        read.map_err(BackupError::Request)?;
-        let began = self.state.runtime.wall_time();
-        let mut copy = workers.checkpoint_for_backup()?;
+        refuse_diverged(diverged())?;
+        let permit = permit.map_err(BackupError::Request)?;
         let health = self.health();
         let source = Identity { cluster: health.cluster, node: health.node };
-        let mut writer = CopyWriter::new(source, workers.kind.application(), copy.stamp.as_deref(), began)?;
+        workers.runner.back_up(source, &permit, &diverged, output, progress)
+    }
+}
+
+/// Fails if the replica has diverged, because a restore cannot tell a wrong state from a right one.
+fn refuse_diverged(since: Option<Index>) -> Result<(), BackupError> {
+    since.map_or(Ok(()), |since| Err(BackupError::Diverged { since }))
+}
+
+impl JobRunner {
+    /// Writes a backup from a checkpoint. `diverged` returns the replica's present status of that name. We ask
+    /// again at the end, since a divergence may be found while we write.
+    pub(super) fn back_up(
+        &self,
+        source: Identity,
+        permit: &BackupPermit,
+        diverged: &dyn Fn() -> Option<Index>,
+        output: &mut dyn Write,
+        progress: Reporter<'_>,
+    ) -> Result<BackupInfo, BackupError> {
+        refuse_diverged(diverged())?;
+        let mut copy = self.checkpoint_for_backup()?;
+        let mut writer = CopyWriter::new(source, self.kind.application(), copy.stamp.as_deref(), permit)?;
         let mut written = 0;
         while let Some(part) = copy.next_part()? {
             let bytes = writer.add(part)?;
@@ -63,7 +78,7 @@ impl Node {
             written += bytes.len() as u64;
             progress(Stage::Writing, progress_of(written, None));
         }
-        refuse_diverged()?;
+        refuse_diverged(diverged())?;
         let (bytes, summary) = writer.finish()?;
         output.write_all(&bytes)?;
         output.flush()?;
@@ -87,7 +102,7 @@ impl Setup {
         mut progress: impl FnMut(Stage, Progress),
     ) -> Result<Restored, BackupError> {
         let cluster = self.new_cluster_on_disk(D::VERSION)?;
-        let target = Target::new(self, directory.as_ref(), kind_of::<D>(options), &mut progress);
+        let target = Target::new(self.log_store(), directory.as_ref(), kind_of::<D>(options), &mut progress);
         target.restore(cluster, backup.as_ref()).map_err(|error| error.at(backup.as_ref()))
     }
 
@@ -105,7 +120,7 @@ impl Setup {
         mut progress: impl FnMut(Stage, Progress),
     ) -> Result<Restored, BackupError> {
         let cluster = self.new_cluster_on_disk(D::VERSION)?;
-        Target::new(self, directory.as_ref(), kind_of::<D>(options), &mut progress)
+        Target::new(self.log_store(), directory.as_ref(), kind_of::<D>(options), &mut progress)
             .recover(cluster, survivor.as_ref())
     }
 
@@ -121,6 +136,10 @@ impl Setup {
     ) -> Result<RecoveryPlan, BackupError> {
         let others: Vec<_> = others.iter().map(AsRef::as_ref).collect();
         self.plan_sources(None, D::APPLICATION, chosen.as_ref(), &others)
+    }
+
+    const fn log_store<'a>(&self) -> NewStore<'a> {
+        NewStore::Log(self.options.identity)
     }
 
     fn new_cluster_on_disk(&self, version: u32) -> Result<NewCluster, BackupError> {
@@ -161,9 +180,47 @@ fn open_survivor(
     Ok(store)
 }
 
+/// Restores `backup` into the database in `directory`, and into a store of the application. The database supports
+/// no later version than `version`.
+pub(super) fn restore_beside(
+    mut cluster: NewCluster,
+    backup: &mut dyn Read,
+    directory: &Path,
+    (kind, version): (Arc<dyn Kind>, u32),
+    write: WriteRecords<'_>,
+) -> Result<Restored, BackupError> {
+    write(&[begin_rebuild(&mut cluster, version)]).map_err(io::Error::other)?;
+    let home = directory.join(HOME);
+    if tree::exists(&home) {
+        let problem = format!("{} exists: restore into a directory without a database", home.display());
+        return Err(BackupError::Setup(ConfigError { field: "directory", problem }));
+    }
+    let application = kind.application();
+    if !tree::exists(directory) {
+        create_directory(directory, None).map_err(BackupError::Store)?;
+    }
+    let tenancy = Tenancy::check(directory, application).map_err(BackupError::Store)?;
+    let restored =
+        Target::new(NewStore::Own(write), directory, kind, &mut |_, _| {}).rebuild(cluster, backup);
+    if restored.is_ok() {
+        tenancy.record().map_err(BackupError::Store)?;
+    } else {
+        // Ignore a failure, because the original error is the one to report.
+        let _ = tree::remove(&home);
+    }
+    restored
+}
+
+/// Where the records of a new cluster go.
+enum NewStore<'a> {
+    /// Into a log store with this owner, beside the database.
+    Log(Identity),
+    Own(WriteRecords<'a>),
+}
+
 /// The directory of a new cluster's first node, into which a restore or a recovery writes.
 struct Target<'a> {
-    identity: Identity,
+    new_store: NewStore<'a>,
     directory: &'a Path,
     permissions: Option<Permissions>,
     kind: Arc<dyn Kind>,
@@ -177,9 +234,14 @@ struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
-    fn new(setup: &Setup, directory: &'a Path, kind: Arc<dyn Kind>, progress: Reporter<'a>) -> Self {
+    fn new(
+        new_store: NewStore<'a>,
+        directory: &'a Path,
+        kind: Arc<dyn Kind>,
+        progress: Reporter<'a>,
+    ) -> Self {
         Self {
-            identity: setup.options.identity,
+            new_store,
             directory,
             permissions: None,
             kind,
@@ -201,11 +263,15 @@ impl<'a> Target<'a> {
             file.rewind()?;
         }
         self.permissions = file.private_permissions()?;
+        let restored = self.rebuild(cluster, &mut file);
+        self.close(restored)
+    }
+
+    fn rebuild(&mut self, cluster: NewCluster, backup: &mut dyn Read) -> Result<Restored, BackupError> {
         let application = self.kind.application();
         let mut buffer = vec![0; BUFFER_BYTES];
-        let read = || Ok(read_some(&mut file, &mut buffer)?.to_vec());
-        let restored = Rebuild::new(cluster, &mut self).restore(application, read);
-        self.close(restored)
+        let read = || Ok(read_some(backup, &mut buffer)?.to_vec());
+        Rebuild::new(cluster, self).restore(application, read)
     }
 
     fn recover(mut self, cluster: NewCluster, survivor: &'a Path) -> Result<Restored, BackupError> {
@@ -233,12 +299,17 @@ impl<'a> Target<'a> {
         result
     }
 
-    fn create(&mut self, records: &[Record<Cell, Stored>]) -> Result<(), BackupError> {
-        let store = create_directory(self.directory, self.permissions)
-            .and_then(|directory| WalStore::create_in(directory, self.identity, records))
-            .and_then(|()| WalStore::open(self.directory, self.identity))
-            .map_err(BackupError::Store)?;
-        self.store = Some(store);
+    fn create_store(
+        &mut self,
+        identity: Identity,
+        records: &[Record<Cell, Stored>],
+    ) -> Result<(), StoreError> {
+        WalStore::create_in(create_directory(self.directory, self.permissions)?, identity, records)?;
+        self.store = Some(WalStore::open(self.directory, identity)?);
+        Ok(())
+    }
+
+    fn create_database(&mut self) -> Result<(), BackupError> {
         let locked = || BackupError::Store(StoreError::Locked { path: self.directory.join(HOME) });
         let (state, _) =
             OpenState::open(Arc::clone(&self.kind), Home::lock(self.directory)?.ok_or_else(locked)?)?;
@@ -255,10 +326,14 @@ impl Database for Target<'_> {
     type Error = BackupError;
 
     fn write(&mut self, records: &[Record<Cell, Stored>]) -> Result<(), BackupError> {
-        match &mut self.store {
-            Some(store) => store.write(records).map_err(BackupError::Store),
-            None => self.create(records),
+        match (&mut self.new_store, &mut self.store) {
+            (NewStore::Own(write), _) => write(records).map_err(io::Error::other)?,
+            (NewStore::Log(_), Some(store)) => store.write(records).map_err(BackupError::Store)?,
+            (&mut NewStore::Log(identity), None) => {
+                self.create_store(identity, records).map_err(BackupError::Store)?;
+            }
         }
+        if self.state.is_none() { self.create_database() } else { Ok(()) }
     }
 
     fn adopt_survivor(&mut self) -> Result<Option<Vec<u8>>, BackupError> {

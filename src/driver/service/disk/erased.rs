@@ -17,9 +17,10 @@ use crate::replicated::{Data, Error, Halt};
 
 pub(super) type AnyReader = Arc<dyn Any + Send + Sync>;
 
-/// A failure of the database, or of its files.
+/// A failure of a [database](DiskStateMachine), or of its files. It names the call that has failed, and its `source` is the error
+/// of that call.
 #[derive(Clone, Debug)]
-pub(in crate::driver::service) struct StateError {
+pub struct StateError {
     doing: String,
     cause: Arc<dyn core::error::Error + Send + Sync>,
 }

@@ -23,7 +23,7 @@ use super::erased::{AnyDatabase, AnyReader, Kind, Opened, StateError, call};
 use super::files::Unpacker;
 use crate::driver::runtime::lock;
 use crate::driver::runtime::tree::{self, Lock};
-use crate::internal::replicated::disk::{EncodedBatch, FilePart, JobResult};
+use crate::internal::replicated::disk::{DatabaseSize, EncodedBatch, FilePart, JobResult};
 
 /// The name of the database's directory. If it exists, the node's state is on disk.
 pub(super) const HOME: &str = "quorate.state";
@@ -245,16 +245,9 @@ impl OpenState {
     }
 
     /// The size of the current database.
-    pub(super) fn size(&self) -> Size {
+    pub(super) fn size(&self) -> DatabaseSize {
         let reusable = call(|| "`reusable_bytes`".into(), || self.database.reusable_bytes());
         let file_bytes = tree::size(&self.current.home().numbered(self.current.directory.number));
-        Size { file_bytes, reusable_bytes: reusable.unwrap_or(0) }
+        DatabaseSize { file_bytes, reusable_bytes: reusable.unwrap_or(0) }
     }
-}
-
-/// One measurement of a database.
-#[derive(Clone, Copy)]
-pub(super) struct Size {
-    pub(super) file_bytes: u64,
-    pub(super) reusable_bytes: u64,
 }

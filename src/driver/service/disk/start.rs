@@ -5,7 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::erased::{Kind, kind_of};
-use super::home::{HOME, Home, OpenState};
+use super::home::HOME;
+use super::runner::JobRunner;
 use super::workers::Workers;
 use super::{DiskService, DiskStateMachine};
 use crate::config::ConfigError;
@@ -14,14 +15,10 @@ use crate::driver::runtime::monitor::block_on;
 use crate::driver::runtime::tree;
 use crate::driver::service::node::SharedNode;
 use crate::driver::service::storage::name_damage;
-use crate::driver::service::tenancy::Tenancy;
 use crate::driver::service::{Service, Setup};
-use crate::driver::store::StoreError;
-use crate::durable::DurableState;
 use crate::internal::replicated::disk::Echo;
 use crate::internal::replicated::supported_version;
 use crate::internal::require;
-use crate::raft::{LOG, SNAPSHOT};
 
 /// A service whose state is a database.
 impl Setup {
@@ -54,23 +51,13 @@ impl Setup {
         let identity = self.options.identity;
         let store = self.open_store(directory)?;
         let explain = |error| name_damage(error, directory, identity);
-        let has_entries =
-            || Ok::<_, StartError>(store.last_entry(LOG)?.is_some() || store.cell(SNAPSHOT)?.is_some());
-        if !tree::exists(&directory.join(HOME)) && has_entries().map_err(explain)? {
-            return Err(StartError::Options(lacks_database(directory)));
-        }
-        // Check the name before the database is opened, because opening it may already change it.
-        let tenancy = Tenancy::check(directory, kind.application()).map_err(StartError::Store)?;
-        let home = Home::lock(directory)?;
-        let home =
-            home.ok_or_else(|| StartError::Store(StoreError::Locked { path: directory.join(HOME) }))?;
-        let (state, stamp) =
-            OpenState::open(kind, home).map_err(|error| StartError::State(Arc::new(error)))?;
+        let (runner, tenancy) = JobRunner::open(directory, kind, &store, lacks_database).map_err(explain)?;
 
-        let workers = Workers::start(identity.node, state, stamp.as_deref())?;
+        let workers = Workers::start(identity.node, runner)?;
         let launched = self.launch_prepared(store, Self::erased_state::<Echo>, &mut |hosted| {
-            hosted.attach(&workers, stamp.as_deref()).map_err(|halt| StartError::State(Arc::new(halt)))?;
-            tenancy.record().map_err(StartError::Store)
+            let hosted = hosted.attach(&workers).map_err(|halt| StartError::State(Arc::new(halt)))?;
+            tenancy.record().map_err(StartError::Store)?;
+            Ok(hosted)
         });
         if launched.is_err() {
             // Wait until the database is closed and unlocked, because the caller may try to start again

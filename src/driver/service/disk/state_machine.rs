@@ -36,7 +36,8 @@ impl<C> Batch<C> {
     }
 }
 
-/// The state of a replicated service, as a database in a directory. See [`DiskService`](super::DiskService).
+/// The state of a replicated service, as a database in a directory. A [`DiskService`](super::DiskService) runs it, or a
+/// [`DiskReplica`](super::DiskReplica) in your own event loop.
 ///
 /// Calls may do I/O, and may take time. But all replicas must reach the same data:
 ///

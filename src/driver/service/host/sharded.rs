@@ -15,12 +15,12 @@ use crate::driver::service::{Health, Reply, Served, Service};
 use crate::driver::store::wal_store::GroupStore;
 use crate::durable::Identity;
 use crate::id::NodeId;
-use crate::internal::replicated::{Application, Asked, HostSpace, Parcel, Vitals};
+use crate::internal::replicated::{Application, HostSpace, Parcel, Vitals};
 use crate::internal::sharding::Note;
 use crate::internal::versions::{BRIEFINGS, OPERATIONS, SELF_REPAIR, SURVIVORS};
 use crate::machine::Capabilities;
 use crate::replicated::backup::BackupStep;
-use crate::replicated::{Cause, Error, Request};
+use crate::replicated::{Cause, Error};
 use crate::time::Time;
 
 /// Each call returns the next bytes of a backup: an empty vector at its end, and `None` if the backup has
@@ -151,7 +151,7 @@ impl<S: Served> Service<S> {
     /// Makes a linearizable read, takes a snapshot, and returns it as the bytes of a backup. The result stays
     /// usable after the replica has stopped. A state with archive pages is not supported: its backup fails.
     pub(in crate::driver) async fn capture(&self) -> Result<BackupBytes, Error> {
-        let reply = self.node().submit(Asked::Read, None, |id| Request::Read { id, query: None });
+        let reply = self.node().request_backup();
         // The capture fails if the replica has halted or diverged. Our caller can treat both like a stopped
         // node.
         let mut writer = reply.typed::<Capture>().await?.map_err(|_| Error::NotApplied(Cause::Stopped))?;
