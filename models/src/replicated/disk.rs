@@ -1,4 +1,4 @@
-//! A state on disk: the shipped `OnDisk` and `Rebuild` around a model of a database.
+//! A state on disk: the shipped `DiskMachine` and `Rebuild` around a model of a database.
 
 // | file | concern |
 // |---|---|

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use quorate::durable::Recover;
 use quorate::id::{ClusterId, NodeId};
-use quorate::internal::replicated::{Condition, Watch, have_equal_states};
+use quorate::internal::replicated::{Condition, back_up_unread, best_condition, have_equal_states};
 use quorate::machine::{Effect, Input, InputOf, Machine, Recorder};
 use quorate::raft::{self, EntryPayload, Index, StoreId, Term};
-use quorate::replicated::backup::{BackupStep, BackupWriter, NewCluster, Restoration, RestorationStep};
+use quorate::replicated::backup::{BackupStep, NewCluster, Restoration, RestorationStep};
 use quorate::replicated::{ARCHIVE, Config, Member, Message, Timer};
 use quorate::time::Time;
 
@@ -52,7 +52,7 @@ pub(super) fn check_backups(seen: &Observation<'_, ReplicatedSpec>) -> Checked {
         Counter::default(),
         seen.node_after.disk(),
     );
-    let new = restoration.ok().and_then(|restoration| found(restoration, &[])).ok_or(RECOVERED)?;
+    let new = found(restoration, &[]).ok_or(RECOVERED)?;
     let increments = &new.state().0;
     let is_unique = increments.iter().enumerate().all(|(at, it)| !increments[..at].contains(it));
     ensure(increments.starts_with(&old.state().0) && is_unique, RECOVERED)?;
@@ -94,11 +94,7 @@ pub(super) fn check_replay(seen: &Observation<'_, ReplicatedSpec>) -> Checked {
 
 /// `started` is the value of the counter when the node started.
 pub(super) fn check_health(node: &Node, now: Time, started: usize) -> Checked {
-    let mut health = Watch::first_vitals(node, now);
-    let mut watch = Watch::default();
-    // The first step sets the index that the node must reach.
-    (0..2).for_each(|_| watch.publish(node, now, &mut health));
-    ensure(health.condition != Condition::Ready || node.state().0.len() >= started, READY)
+    ensure(best_condition(node, now) != Condition::Ready || node.state().0.len() >= started, READY)
 }
 
 /// The old cluster may have gone on for long.
@@ -107,7 +103,7 @@ fn check_fresh(new: &Node, old: &Node) -> Checked {
 }
 
 fn back_up(replica: &Node) -> Option<Vec<u8>> {
-    let mut writer = BackupWriter::new(replica, UNIX_TIME).ok()?;
+    let mut writer = back_up_unread(replica, UNIX_TIME).ok()?;
     let mut file = Vec::new();
     loop {
         match writer.next_step(&replica.status()).ok()? {

@@ -16,7 +16,7 @@ use super::remote::RemoteScript;
 use super::{History, Increment, Node, Request};
 use crate::raft::{is_stale_reply, lose_spare_vote};
 use crate::waivers;
-use quorate::internal::replicated::ASK_LEVEL;
+use quorate::internal::replicated::{ASK_LEVEL, defer_catching_up};
 use quorate_check::check::Bounds;
 use quorate_check::node::{Frozen, ImageOf};
 use quorate_check::spec::{InitialState, Observation, PhaseLabel, Property, Shown, Spec, Waiver};
@@ -144,7 +144,13 @@ impl Spec for ReplicatedSpec {
             let config = Arc::make_mut(&mut config);
             (config.max_version, config.max_level) = (0, self.outdated_level);
         }
-        Node::recover(Member { me, config }, disk, applied)
+        let mut node = Node::recover(Member { me, config }, disk, applied)?;
+        // The read with which a replica catches up would multiply the states of each world with a restart. So only
+        // the worlds about readiness, and the simulations, make it before a request needs it.
+        if self.timers.is_some() && !self.checks_health {
+            defer_catching_up(&mut node);
+        }
+        Ok(node)
     }
 
     fn check_durable_state(&self, machine: &Node, disk: &ImageOf<Self>) -> Result<(), &'static str> {

@@ -11,10 +11,10 @@ use quorate::replicated::{
     CommandNumber, Config, Encoded, Member, Message, Operation, Replica, Request, SessionId, Timer,
 };
 use quorate::time::Time;
-use quorate_core::internal::replicated::ResponseHash;
 use quorate_core::internal::replicated::disk::{
     CopyWriter, Echo, FilePart, Job, JobResult, OnDisk, Response, Stamp,
 };
+use quorate_core::internal::replicated::{ResponseHash, assumed_permit};
 
 use crate::{path, same_bytes};
 
@@ -39,8 +39,8 @@ fn a_stamp() {
 #[test]
 fn a_backup() {
     let source = Identity { cluster: ClusterId(1), node: NODES[0] };
-    let mut writer =
-        CopyWriter::new(source, "bank", Some(&STAMP.encode()), Duration::from_secs(300)).unwrap();
+    let permit = assumed_permit(source.cluster, Duration::from_secs(300));
+    let mut writer = CopyWriter::new(source, "bank", Some(&STAMP.encode()), &permit).unwrap();
     let mut bytes: Vec<u8> = files().into_iter().flat_map(|part| writer.add(part).unwrap()).collect();
     bytes.extend(writer.finish().unwrap().0);
     same_bytes("disk-backup", &bytes);

@@ -7,9 +7,10 @@ use quorate::durable::{DurableState, Image, Record, Recover, RecoverError};
 use quorate::id::{CellId, ClusterId, LogId, NodeId, RequestId};
 use quorate::raft::{self, Cell, Entry, Index, StoreId};
 use quorate::replicated::backup::{
-    BackupFault, BackupStep, BackupVerifier, BackupWriter, NewCluster, Restoration, RestorationStep, Restored,
+    BackupFault, BackupPermit, BackupStep, BackupVerifier, BackupWriter, NewCluster, Restoration,
+    RestorationStep, Restored,
 };
-use quorate::replicated::{ARCHIVE, Config, Halt, Member, Notice, Operation, Replica, Request};
+use quorate::replicated::{ARCHIVE, Cause, Config, Error, Halt, Member, Notice, Operation, Replica, Request};
 use quorate::testing::{Cluster, Node};
 
 use crate::bench::{Bench, ID, Item, List, item};
@@ -49,6 +50,15 @@ fn read_page(cluster: &mut Cluster<Replica<List>>, node: NodeId, page: u64) -> O
     }
 }
 
+fn request_permit(bench: &mut Bench, node: NodeId) -> Result<BackupPermit, Error> {
+    bench.cluster.request(node, Request::Backup { id: ID, unix_time: NOW });
+    match bench.answer(node) {
+        Notice::BackupReady { permit, .. } => Ok(permit),
+        Notice::Failed { error, .. } => Err(error),
+        other => panic!("{other:?}"),
+    }
+}
+
 /// Backs up the follower. `between` runs before each step, and `spoil` changes each page.
 fn back_up(
     bench: &mut Bench,
@@ -56,7 +66,8 @@ fn back_up(
     spoil: fn(&mut Vec<u8>),
 ) -> Result<Vec<u8>, BackupFault> {
     let node = bench.follower;
-    let mut writer = BackupWriter::new(bench.cluster.machine(node), NOW)?;
+    let permit = request_permit(bench, node).unwrap();
+    let mut writer = BackupWriter::new(bench.cluster.machine(node), permit)?;
     let mut file = Vec::new();
     loop {
         between(bench);
@@ -81,7 +92,7 @@ fn verify(file: &[u8]) -> Result<u64, BackupFault> {
     verifier.finish().map(|summary| summary.checksum)
 }
 
-/// Feeds `file` in pieces. Checks after each record that no replica starts from the unfinished store.
+/// Feeds `file` in pieces. Checks after each record, and after a failure, that no replica starts from the unfinished store.
 fn run(
     mut restoration: Restoration<'_, List, impl DurableState<Cell, Entry<Operation>>>,
     file: &[u8],
@@ -90,9 +101,10 @@ fn run(
     let mut pieces = file.chunks(piece);
     let mut disk = Disk::default();
     loop {
-        let step = restoration
-            .next_step()
-            .inspect_err(|fault| assert_eq!(restoration.next_step().as_ref(), Err(fault)));
+        let step = restoration.next_step().inspect_err(|fault| {
+            assert_eq!(restoration.next_step().as_ref(), Err(fault));
+            assert!(Replica::<List>::recover(founder(2, &[ME]), &disk, 0).is_err(), "after {fault}");
+        });
         match step? {
             RestorationStep::Read => restoration.feed(pieces.next().unwrap_or_default()),
             RestorationStep::Write(records) => {
@@ -114,7 +126,7 @@ fn restore(file: &[u8], piece: usize) -> Result<(Restored, Disk), BackupFault> {
 }
 
 fn recover(survivor: &Disk) -> Result<(Restored, Disk), BackupFault> {
-    run(Restoration::from_survivor(new_cluster(), List::default(), survivor)?, &[], 1)
+    run(Restoration::from_survivor(new_cluster(), List::default(), survivor), &[], 1)
 }
 
 /// Starts the new cluster, and checks that it has exactly `items`.
@@ -228,7 +240,7 @@ fn leader_with_every_part() -> (Bench, Vec<Item>) {
 fn a_read_error_of_a_survivor_loses_nothing() {
     let (bench, items) = leader_with_every_part();
     let successes = fail_each_read(bench.cluster.disk(bench.leader), |store| {
-        run(Restoration::from_survivor(new_cluster(), List::default(), store)?, &[], 1)
+        run(Restoration::from_survivor(new_cluster(), List::default(), store), &[], 1)
     });
     for recovered in successes {
         assert_eq!(recovered.0.last, bench.cluster.machine(bench.leader).raft().last());
@@ -309,9 +321,11 @@ fn a_wrong_page_fails_the_backup() {
 
 #[test]
 fn a_divergence_leaves_the_backup_unfinished() {
-    let bench = filled(&[item()], u64::MAX);
-    let replica = bench.cluster.machine(bench.leader);
-    let mut writer = BackupWriter::new(replica, NOW).unwrap();
+    let mut bench = filled(&[item()], u64::MAX);
+    let leader = bench.leader;
+    let permit = request_permit(&mut bench, leader).unwrap();
+    let replica = bench.cluster.machine(leader);
+    let mut writer = BackupWriter::new(replica, permit).unwrap();
     let mut status = replica.status();
     let Ok(BackupStep::Write(file)) = writer.next_step(&status) else { panic!("the state comes first") };
     status.diverged = Some(Index(3));
@@ -322,10 +336,37 @@ fn a_divergence_leaves_the_backup_unfinished() {
 
 #[test]
 fn a_replica_that_has_just_started_writes_no_backup() {
-    let bench = filled(&[item()], u64::MAX);
+    let mut bench = filled(&[item()], u64::MAX);
+    let permit = request_permit(&mut bench, ME).unwrap();
     let config = bench.cluster.machine(ME).config().clone().into();
     let replica = Replica::<List>::recover(Member { me: ME, config }, bench.cluster.disk(ME), 0).unwrap();
-    assert_eq!(BackupWriter::new(&replica, NOW).err(), Some(BackupFault::NothingApplied));
+    assert_eq!(BackupWriter::new(&replica, permit).err(), Some(BackupFault::NothingApplied));
+}
+
+#[test]
+fn a_replica_that_is_cut_off_can_begin_no_backup() {
+    let mut bench = filled(&[item()], u64::MAX);
+    let Bench { leader, follower, .. } = bench;
+    bench.cluster.network.partition([follower]);
+    assert_eq!(bench.write(leader, item()), Ok(2));
+    assert_eq!(request_permit(&mut bench, follower), Err(Error::NotApplied(Cause::TimedOut)));
+    let of_leader = request_permit(&mut bench, leader).unwrap();
+    assert_eq!(
+        BackupWriter::new(bench.cluster.machine(follower), of_leader).err(),
+        Some(BackupFault::OtherPermit)
+    );
+}
+
+#[test]
+fn a_store_is_marked_before_the_source_is_read() {
+    let mut restoration = Restoration::from_backup(new_cluster(), List::default(), None);
+    let Ok(RestorationStep::Write(mark)) = restoration.next_step() else { panic!("the mark comes first") };
+    let mut disk = Disk::default();
+    mark.into_iter().for_each(|record| disk.apply(record).unwrap());
+    let error = Replica::<List>::recover(founder(2, &[ME]), &disk, 0).unwrap_err().to_string();
+    assert!(error.contains("restore again"), "{error}");
+    // The operator may try another source.
+    assert!(NewCluster::new(founder(2, &[ME]), &disk, StoreId(99), NOW, usize::MAX).is_ok());
 }
 
 #[test]
@@ -340,7 +381,8 @@ fn only_one_empty_node_of_another_cluster_is_founded() {
     ];
     for (founder, store, field) in cases {
         let cluster = NewCluster::new(founder, store, StoreId(99), NOW, usize::MAX);
-        let result = cluster.and_then(|cluster| Restoration::from_survivor(cluster, List::default(), old));
+        let result = cluster
+            .and_then(|cluster| run(Restoration::from_survivor(cluster, List::default(), old), &[], 1));
         assert!(matches!(result, Err(BackupFault::Setup(error)) if error.field == field), "{field}");
     }
     assert_eq!(recover(&empty).err(), Some(BackupFault::Empty));

@@ -1,9 +1,10 @@
 //! Local reads at a node that has restarted.
 
+use quorate::durable::Recover;
 use quorate::id::NodeId;
-use quorate::replicated::{Cause, Error, Request};
+use quorate::replicated::{Cause, Error, Member, Replica, Request};
 
-use crate::bench::{Bench, ID, item};
+use crate::bench::{Bench, ID, List, item};
 use crate::snapshots::compacting;
 
 fn read_caught_up(bench: &mut Bench, node: NodeId) -> Result<usize, Error> {
@@ -32,11 +33,20 @@ fn a_node_that_has_caught_up_needs_no_majority() {
     assert_eq!(bench.write(bench.leader, item()), Ok(1));
     bench.cluster.network.partition([node]);
     bench.cluster.restart(node);
-    bench.cluster.request(node, Request::CatchUp);
-    // The request outlasts `request_timeout`.
+    // The outage outlasts `request_timeout`.
     bench.wait(20);
     bench.cluster.network.heal();
     bench.wait(3);
     bench.cluster.network.partition([node]);
     assert_eq!(read_caught_up(&mut bench, node), Ok(1));
+}
+
+#[test]
+fn a_replica_refuses_an_applied_index() {
+    let mut bench = Bench::new(|_| {});
+    let me = bench.leader;
+    assert_eq!(bench.write(me, item()), Ok(1));
+    let member = Member { me, config: bench.cluster.machine(me).config().clone().into() };
+    let error = Replica::<List>::recover(member, bench.cluster.disk(me), 2).unwrap_err().to_string();
+    assert!(error.contains("applied is 2") && error.contains("DiskReplica"), "{error}");
 }

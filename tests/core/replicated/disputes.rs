@@ -6,9 +6,9 @@ use std::time::Duration;
 use quorate::id::{ClusterId, NodeId};
 use quorate::machine::{Capabilities, Machine};
 use quorate::raft::{self, Index};
-use quorate::replicated::backup::BackupWriter;
 use quorate::replicated::{Config, Member, Message, Notice, Replica, Request, StateMachine};
 use quorate::testing::Cluster;
+use quorate_core::internal::replicated::back_up_unread;
 
 use crate::bench::ID;
 
@@ -80,7 +80,7 @@ impl<const N: usize> Fixture<N> {
                 is_new(message) && (older.contains(&from) || older.contains(&to))
             });
         }
-        self.nodes.map(|node| BackupWriter::new(self.cluster.machine(node), Duration::ZERO).is_ok())
+        self.nodes.map(|node| back_up_unread(self.cluster.machine(node), Duration::ZERO).is_ok())
     }
 
     fn first_leader(&self) -> &Replica<Fragile> {

@@ -84,6 +84,10 @@ fn a_follower_without_answers_forgets_the_reads_that_failed() {
 #[test]
 fn the_first_write_of_a_follower_outlasts_a_repeated_batch() {
     let Bench { mut cluster, follower, .. } = Bench::new(|_| {});
+    // The follower has not caught up yet, as after a refusal of that read.
+    cluster.restart(follower);
+    quorate_core::internal::replicated::defer_catching_up(&mut cluster.node_mut(follower).machine);
+    cluster.advance(Duration::from_secs(1));
     let is_lost = |_, _, message: &Message| matches!(message, Message::Raft(raft::Message::ReadIndex { .. }));
     cluster.request(follower, Request::Read { id: RequestId(1), query: () });
     cluster.deliver_except(is_lost);

@@ -9,7 +9,7 @@ use quorate::raft::{self, Index};
 use quorate::replicated::Error::NotApplied;
 use quorate::replicated::{Cause, Config, Error, Member, Notice, Replica, Request, StateMachine};
 use quorate::testing::Cluster;
-use quorate_core::internal::replicated::{Condition, ResponseHash, Watch};
+use quorate_core::internal::replicated::{Condition, ResponseHash};
 use serde::{Deserialize, Serialize};
 
 use crate::bench::{ID, Plain};
@@ -107,7 +107,7 @@ fn an_overruled_replica_answers_only_local_reads() {
         assert_eq!(ask(&mut cluster, WRONG, request), Err(NotApplied(Cause::Diverged)));
     }
     assert_eq!(ask(&mut cluster, WRONG, Request::ReadLocal { id, query }), Ok(1005));
-    assert_eq!(Watch::first_vitals(cluster.machine(WRONG), cluster.now).condition, Condition::Diverged);
+    assert_eq!(cluster.machine(WRONG).condition(), Condition::Diverged);
 
     // It still counts for a majority.
     cluster.crash(NODES[1], 0);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate::id::NodeId;
 use quorate::raft::{self, MemberChange, StoreId};
 use quorate::replicated::{Message, Notice, Request};
-use quorate_core::internal::replicated::{Condition, Watch};
+use quorate_core::internal::replicated::{Condition, Publisher};
 
 use crate::bench::{Bench, ID};
 
@@ -17,22 +17,13 @@ fn a_follower_that_receives_no_entries_ceases_to_be_ready() {
         let Message::Raft(raft::Message::AppendEntries { entries, .. }) = message else { return false };
         to == follower && !entries.is_empty()
     };
-    bench.cluster.request(follower, Request::CatchUp);
-    let mut watch = Watch::default();
-    let mut condition_after = |Bench { cluster, .. }: &mut Bench, millis| {
+    let condition_after = |Bench { cluster, .. }: &mut Bench, millis| {
         let end = cluster.now.after(Duration::from_millis(millis));
-        let mut vitals = Watch::first_vitals(cluster.machine(follower), cluster.now);
         while cluster.now < end {
-            cluster.delivered.clear();
-            cluster.deliver_except(is_lost);
-            let replica = cluster.machine(follower);
-            for (from, _, message) in cluster.delivered.iter().filter(|(_, to, _)| *to == follower) {
-                watch.on_message(*from, message, replica.raft(), cluster.now);
-            }
-            watch.publish(replica, cluster.now, &mut vitals);
             cluster.expire_next();
+            cluster.deliver_except(is_lost);
         }
-        vitals.condition
+        cluster.machine(follower).condition()
     };
     assert_eq!(condition_after(&mut bench, 200), Condition::Ready);
     bench.submit(leader);
@@ -53,7 +44,7 @@ fn dialling_ends_for_a_removed_member_that_is_no_founder() {
         assert!(matches!(answer, Notice::Done { .. }), "{answer:?}");
         bench.wait(1);
         for member in [bench.leader, bench.follower] {
-            let vitals = Watch::first_vitals(bench.cluster.machine(member), bench.cluster.now);
+            let vitals = Publisher::first_vitals(bench.cluster.machine(member), bench.cluster.now);
             assert_eq!(vitals.dials(node, Duration::from_secs(60)), is_dialled, "at {member}");
         }
     }

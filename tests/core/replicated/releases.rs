@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use quorate::id::{ClusterId, NodeId};
 use quorate::raft::{self, Index, MemberChange, Status};
-use quorate::replicated::backup::BackupWriter;
 use quorate::replicated::{
     Cause, Config, Data, Encoded, Error, Halt, Member, Notice, Operation, Replica, Request, StateMachine,
 };
 use quorate::testing::{Cluster, Node};
 use quorate::{Payload, wire};
+use quorate_core::internal::replicated::back_up_unread;
 use serde::{Deserialize, Serialize};
 
 use crate::bench::{Bench, ID, Plain, item};
@@ -157,7 +157,7 @@ fn data_of_a_retired_version_halt_the_node() {
         (0..5).for_each(|command| assert_eq!(write(&mut old, ME, command), Ok(1)));
         let new = upgrade::<_, Release<u8, 2, 2>>(&old, |_| {});
         assert_eq!(new.machine(ME).halt(), Some(Halt::RetiredVersion(1)));
-        assert!(BackupWriter::new(new.machine(ME), Duration::ZERO).is_err());
+        assert!(back_up_unread(new.machine(ME), Duration::ZERO).is_err());
         assert_eq!(upgrade::<_, Release<u8, 1, 2>>(&new, |_| {}).machine(ME).state().commands.len(), 5);
     }
 }

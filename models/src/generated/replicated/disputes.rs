@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use quorate::id::NodeId;
+use quorate::internal::replicated::back_up_unread;
 use quorate::raft::LOG;
-use quorate::replicated::backup::{BackupFault, BackupWriter};
+use quorate::replicated::backup::BackupFault;
 use quorate::replicated::{Cause, Error, Message};
 
 use super::group::{Group, INTERVAL, LEADER};
@@ -116,7 +117,7 @@ fn check_consequences(group: &mut Group, states: &States) {
         let notices = group.cluster.take_notices(node);
         let is_reported = notices.iter().any(|notice| matches!(notice, Notice::Diverged { .. }));
         assert!(diverged.is_none() || is_reported, "{node} reports its divergence");
-        let refusal = BackupWriter::new(group.replica(node), Duration::ZERO).err();
+        let refusal = back_up_unread(group.replica(node), Duration::ZERO).err();
         assert_eq!(refusal, diverged.map(BackupFault::Diverged), "the backup of {node}");
     }
     check_answers(group, states);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::id::{ClusterId, LogId, NodeId, RequestId};
-use quorate::internal::replicated::{Vitals, Watch};
+use quorate::internal::replicated::{Publisher, Vitals};
 use quorate::machine::Machine;
 use quorate::raft::{self, EntryPayload, MemberChange, Status, StoreId};
 use quorate::replicated::{Config, Error, Member, Message, Timer};
@@ -137,7 +137,7 @@ impl Group {
     }
 
     pub(super) fn vitals(&self, node: NodeId) -> Vitals {
-        Watch::first_vitals(self.replica(node), self.cluster.now)
+        Publisher::first_vitals(self.replica(node), self.cluster.now)
     }
 
     pub(super) fn saved(&self, node: NodeId) -> u64 {

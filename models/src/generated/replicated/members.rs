@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use quorate::id::NodeId;
-use quorate::internal::replicated::{Condition, Obstacle, Watch};
+use quorate::internal::replicated::{Condition, Obstacle};
 use quorate::raft::MemberChange::{Add, Demote, Force, Move, Promote, Remove};
 use quorate::raft::{self, ChangeError, MembershipError, Refusal, Rejection, Status, StoreId};
 use quorate::replicated::{Cause, Error};
 
-use super::group::{DISK_TIMEOUT, ELECTION, Event, Group, HEARTBEAT, LEADER, SECOND, THIRD, has_entries};
-use super::{Command, Notice, Request, ms};
+use super::group::{DISK_TIMEOUT, ELECTION, Group, HEARTBEAT, LEADER, SECOND, THIRD, has_entries};
+use super::{Command, Request, ms};
 use crate::generated::dice::Dice;
 use crate::generated::generator::{Generator, Run};
 
@@ -199,14 +199,7 @@ fn wrong_stores(dice: &mut Dice) {
     if dice.one_in(2) {
         group.start(THIRD, group.replica(THIRD).config().clone());
         group.run_for(ELECTION);
-        let mut watch = Watch::default();
-        for notice in group.cluster.take_notices(THIRD) {
-            if let Notice::Raft(notice) = notice {
-                watch.on_notice(&notice);
-            }
-        }
-        let mut vitals = group.vitals(THIRD);
-        watch.publish(group.replica(THIRD), group.cluster.now, &mut vitals);
+        let vitals = group.vitals(THIRD);
         let is_rejected = matches!(&vitals.condition, Condition::Registering { missing, rejection, .. }
             if *missing == [LEADER, SECOND] && *rejection == Some((LEADER, Rejection::OtherStore)));
         assert!(is_rejected, "an emptied voter is not {:?}", vitals.condition);
@@ -215,23 +208,9 @@ fn wrong_stores(dice: &mut Dice) {
         let id = group.change(LEADER, vec![add]);
         assert_eq!(group.result(LEADER, id), Ok(()));
         group.start_joiner(JOINER, &|_| {});
-        let mut watch = Watch::default();
-        let end = group.cluster.now.after(ELECTION * 5);
-        while let Some(event) = group.next_event(end) {
-            let reply = match &event {
-                Event::Arrival((JOINER, LEADER, message)) => Some(message.clone()),
-                _ => None,
-            };
-            group.cluster.delivered.clear();
-            group.perform(event);
-            if let Some(reply) = reply {
-                let is_admitted = !group.cluster.delivered.is_empty();
-                watch.on_admission(JOINER, &reply, is_admitted, group.raft(LEADER));
-            }
-        }
+        group.run_for(ELECTION * 5);
         assert_eq!(group.raft(JOINER).last().index.0, 0, "another store receives no entry");
-        let mut vitals = group.vitals(LEADER);
-        watch.publish(group.replica(LEADER), end, &mut vitals);
+        let vitals = group.vitals(LEADER);
         let obstacle = vitals.members.last().and_then(|member| member.waits_for);
         assert_eq!(obstacle, Some(Obstacle::OtherStore));
     }

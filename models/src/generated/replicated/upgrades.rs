@@ -1,11 +1,12 @@
 //! Rolling upgrades: the version and the level are the highest ones that all members support, and no peer receives more than it can read.
 
 use quorate::id::{GroupId, NodeId};
+use quorate::internal::replicated::back_up_unread;
 use quorate::internal::replicated::{ASK_LEVEL, CAPABILITIES, Content, Letter, Parcels};
 use quorate::internal::versions::{DISPUTES, LEVEL_1, LEVEL_2, PAGES, ROOM, VERSION_REPLY};
 use quorate::machine::{Capabilities, Machine};
 use quorate::raft::{EntryPayload, Index, LOG, MemberChange, Position, Status, Term};
-use quorate::replicated::backup::{BackupFault, BackupWriter};
+use quorate::replicated::backup::BackupFault;
 use quorate::replicated::{Cause, Error, Halt, Message, Operation, PageOffset, Rules, SessionId};
 
 use super::group::{ELECTION, Group, INTERVAL, LEADER, SECOND, THIRD};
@@ -106,7 +107,7 @@ fn downgrade(group: &mut Group, (version, level): (u32, u32), dice: &mut Dice) {
     group.require("a downgraded replica halts", ELECTION, &|group| group.replica(node).halt() == Some(halt));
     assert_eq!(group.count_notices(node, &Notice::Halted(halt)), 1);
     assert_eq!(group.try_write(node, Command::default()), Err(Error::NotApplied(Cause::Stopped)));
-    assert_eq!(BackupWriter::new(group.replica(node), ms(0)).err(), Some(BackupFault::Halted(halt)));
+    assert_eq!(back_up_unread(group.replica(node), ms(0)).err(), Some(BackupFault::Halted(halt)));
     let records = group.cluster.node(node).records_written;
     group.write(group.leader().expect("a leader"), Command::default());
     assert_eq!(

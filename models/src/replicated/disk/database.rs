@@ -8,7 +8,9 @@ use quorate::wire;
 use serde::{Deserialize, Serialize};
 
 use super::internal::replicated::ResponseHash;
-use super::internal::replicated::disk::{EncodedBatch, FilePart, Job, JobResult, Response, Stamp};
+use super::internal::replicated::disk::{
+    DatabaseSize, EncodedBatch, FilePart, Job, JobResult, Response, Stamp,
+};
 
 const DIRECTORY: &str = "db";
 /// The only file of a copy.
@@ -69,6 +71,7 @@ pub(super) struct Database {
     pub(super) durable: Data,
     /// The size that its files are reported to have.
     pub(super) bytes: u64,
+    pub(super) reusable_bytes: u64,
     /// Added to each digest, so that equal rows can stand for a divergence.
     pub(super) digest_offset: u64,
     /// The file of the copy that is being unpacked, once its directory exists.
@@ -80,6 +83,10 @@ pub(super) struct Database {
 impl Database {
     pub(super) fn with_data(data: Data) -> Self {
         Self { current: data.clone(), durable: data, ..Self::default() }
+    }
+
+    pub(super) const fn size(&self) -> DatabaseSize {
+        DatabaseSize { file_bytes: self.bytes, reusable_bytes: self.reusable_bytes }
     }
 
     pub(super) fn flush(&mut self) {
@@ -119,6 +126,7 @@ impl Database {
                 self.checkpoint = None;
                 JobResult::CopyDeleted
             }
+            Job::Measure => JobResult::Measured,
             Job::Checkpoint | Job::ReportNoRoom { .. } => return None,
         })
     }

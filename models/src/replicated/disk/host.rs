@@ -1,4 +1,4 @@
-//! The host of one node: the shipped replica and its `OnDisk`, with a store, a database, and two workers.
+//! The host of one node: the shipped `DiskMachine`, with a store, a database, and two workers.
 //!
 //! The store and the database become durable independently, so the data can be ahead of the log. The one ledger of a world would
 //! order their writes. Therefore a host contains both disks, and its [`Event`]s flush them and crash the process.
@@ -12,6 +12,7 @@ pub(crate) mod corruption;
 pub(crate) mod promises;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use quorate::durable::{Image, Record, Recover, RecoverError};
@@ -24,7 +25,11 @@ use serde::{Deserialize, Serialize};
 
 use super::database::{Data, Database, FILE};
 use super::internal::InnerContext;
-use super::internal::replicated::disk::{Echo, Job, JobResult, OnDisk, Response, Stamp};
+use super::internal::replicated::defer_catching_up;
+use super::internal::replicated::disk::{
+    DiskMachine, Echo, Finished, FromDiskMachine, Job, JobResult, Opening, Response, Stamp, ToDiskMachine,
+    with_notice, with_request,
+};
 use corruption::{CORRUPTION, CorruptStore};
 use promises::{PROMISES, Promises};
 
@@ -65,6 +70,8 @@ pub(super) enum Outage {
     Deletion,
     /// An operator puts the database of another cluster in its place.
     Swap,
+    /// The process recovers its node again. The results that were on their way to the old one may still arrive.
+    Recovery,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -87,6 +94,8 @@ pub(super) enum Event {
     Rot(LogId, u64),
     /// An operator repairs the device, so that all entries are readable again.
     RepairDevice,
+    /// A result from before an [`Outage::Recovery`] arrives.
+    StaleResult,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -111,9 +120,14 @@ enum Task {
 pub(super) struct Host {
     pub(super) store: Store,
     pub(super) database: Database,
-    pub(super) replica: Node,
-    /// An error if the start was refused. That is `Halt::Damaged` if the store could not be read.
-    pub(super) on_disk: Result<OnDisk<Echo>, Halt>,
+    machine: DiskMachine<Echo>,
+    /// Why the start was refused, if it was. That is `Halt::Damaged` if the store could not be read.
+    refusal: Option<Halt>,
+    /// The number of recoveries in this process, and the results of the runs before them.
+    run: u64,
+    stale: VecDeque<Finished>,
+    /// Whether the replica catches up only once something needs that.
+    defers_catching_up: bool,
     /// The operator's mistake, if any, after which this node may halt.
     pub(super) mistake: Option<Outage>,
     /// Whether a job has failed in this run.
@@ -133,6 +147,20 @@ pub(super) struct Host {
     promises: Promises,
 }
 
+impl Deref for Host {
+    type Target = DiskMachine<Echo>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.machine
+    }
+}
+
+impl DerefMut for Host {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.machine
+    }
+}
+
 impl Machine for Host {
     type Config = (Member, Store, Database);
     type Message = Message;
@@ -147,7 +175,7 @@ impl Machine for Host {
     }
 
     fn admit_message(&mut self, from: NodeId, origin: Option<Origin>, message: &Message) -> bool {
-        !self.is_isolated && self.replica.admit_message(from, origin, message)
+        !self.is_isolated && self.machine.admit_message(from, origin, message)
     }
 
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
@@ -177,14 +205,18 @@ impl Host {
     pub(super) fn new(member: Member, store: Store, mut database: Database) -> Result<Self, RecoverError> {
         database.delete_leftovers();
         let ledger = LedgerOf::<Node>::new(member.me);
-        let mut replica = Node::recover(member, &store, 0)?;
-        let on_disk = OnDisk::new(&mut replica, database.current.stamp.as_deref(), database.bytes);
-        Ok(Self {
+        let replica = Node::recover(member, &store, 0)?;
+        // `open` replaces this machine, unless the database is refused.
+        let empty = Opening { run: 0, stamp: None, size: database.size() };
+        let mut host = Self {
             first_snapshot: replica.status().snapshot,
+            machine: DiskMachine::new(replica.clone(), empty).map_err(RecoverError::config)?,
             store,
             database,
-            replica,
-            on_disk,
+            refusal: None,
+            run: 0,
+            stale: VecDeque::new(),
+            defers_catching_up: false,
             mistake: None,
             has_failed: false,
             has_rotted: false,
@@ -197,7 +229,41 @@ impl Host {
             held: BTreeSet::new(),
             broken: BTreeSet::new(),
             promises: Promises::default(),
-        })
+        };
+        host.open(replica);
+        Ok(host)
+    }
+
+    /// Lets the replica of each run catch up only once something needs that. Otherwise its read would multiply the states.
+    #[allow(dead_code, reason = "only the worlds need it")]
+    pub(super) fn deferring_catch_up(mut self) -> Self {
+        self.defers_catching_up = true;
+        self.open(self.replica.clone());
+        self
+    }
+
+    /// Gives the database to `replica`, which has taken no step.
+    fn open(&mut self, mut replica: Node) {
+        if self.defers_catching_up {
+            defer_catching_up(&mut replica);
+        }
+        let opening = Opening {
+            run: self.run,
+            stamp: self.database.current.stamp.as_deref(),
+            size: self.database.size(),
+        };
+        self.refusal = DiskMachine::new(replica, opening).map(|machine| self.machine = machine).err();
+    }
+
+    /// The result that [`Event::StaleResult`] would deliver.
+    #[allow(dead_code, reason = "only the worlds need it")]
+    pub(super) fn stale_result(&self) -> Option<&JobResult> {
+        self.stale.front().map(|finished| &finished.result)
+    }
+
+    #[allow(dead_code, reason = "only the worlds need it")]
+    pub(super) fn waits_for_sync(&self) -> bool {
+        matches!(self.tasks.get(&Part::Writer), Some(Task::Queued(Job::Sync, _)))
     }
 
     pub(super) fn member(&self) -> Member {
@@ -205,7 +271,7 @@ impl Host {
     }
 
     pub(super) fn halt(&self) -> Option<Halt> {
-        self.on_disk.as_ref().err().copied().or(self.replica.halt())
+        self.refusal.or(self.replica.halt())
     }
 
     pub(super) fn can_advance(&self, part: Part) -> bool {
@@ -258,14 +324,29 @@ impl Host {
                 self.unreadable.insert((log, index));
             }
             Event::RepairDevice => self.unreadable.clear(),
+            Event::StaleResult => {
+                if let Some(finished) = self.stale.pop_front() {
+                    self.call(Input::Request(ToDiskMachine::Finished(finished)), cx);
+                }
+            }
         }
     }
 
     fn restart(&mut self, outage: Outage, cx: &mut impl Context<Self>) {
         let mut database = self.database.clone();
         let mut mistake = self.mistake;
+        let mut run = 0;
+        let mut stale = VecDeque::new();
         match outage {
             Outage::Kill => {}
+            Outage::Recovery => {
+                run = self.run + 1;
+                stale = self.stale.clone();
+                stale.extend(self.tasks.values().filter_map(|task| match task {
+                    Task::Done(result) => Some(self.finished(result.clone())),
+                    Task::Queued(..) => None,
+                }));
+            }
             Outage::PowerCut => database.current = database.durable.clone(),
             Outage::Deletion | Outage::Swap => {
                 let stamp = database.current.decoded_stamp().filter(|_| outage == Outage::Swap);
@@ -282,6 +363,9 @@ impl Host {
         self.timers.iter().for_each(|timer| cx.cancel_timer(*timer));
         *self = Self {
             mistake,
+            run,
+            stale,
+            defers_catching_up: self.defers_catching_up,
             is_isolated: self.is_isolated,
             held: self.held.clone(),
             promises: self.promises,
@@ -289,6 +373,7 @@ impl Host {
             unreadable: self.unreadable.clone(),
             ..new
         };
+        self.open(self.replica.clone());
         if self.has_rotted {
             self.recover_from_corruption(cx);
         }
@@ -301,12 +386,10 @@ impl Host {
         let recovered = Node::recover(self.member(), &store, 0).ok();
         require(store.permits(recovered.as_ref().map(Node::raft), self.replica.raft()), CORRUPTION, cx);
         let Some(replica) = recovered else {
-            self.on_disk = Err(Halt::Damaged(self.replica.raft().last().index));
+            self.refusal = Some(Halt::Damaged(self.replica.raft().last().index));
             return;
         };
-        self.replica = replica;
-        let stamp = self.database.current.stamp.as_deref();
-        self.on_disk = OnDisk::new(&mut self.replica, stamp, self.database.bytes);
+        self.open(replica);
     }
 
     fn advance(&mut self, part: Part, cx: &mut impl Context<Self>) {
@@ -347,22 +430,31 @@ impl Host {
             Some(Task::Done(result)) => {
                 let result = if is_broken && result != JobResult::CopyDeleted { failure } else { result };
                 self.has_failed |= result == JobResult::Failed;
-                OnDisk::set_state_bytes(&mut self.replica, self.database.bytes);
-                self.call(Err(result), cx);
+                self.finish(result, cx);
             }
             None => {}
         }
     }
 
     fn feed(&mut self, input: InputOf<Node>, cx: &mut impl Context<Self>) {
-        self.call(Ok(input), cx);
+        self.call(with_request(input, ToDiskMachine::Replica), cx);
     }
 
-    /// Passes an input of the replica, or the result of a job, to the shipped code.
-    fn call<C: Context<Self>>(&mut self, input: Result<InputOf<Node>, JobResult>, cx: &mut C) {
-        let Self { on_disk: Ok(on_disk), replica, ledger, timers, .. } = self else { return };
-        let committed = replica.raft().commit();
-        let emit = |effect: EffectOf<Node>, cx: &mut C| match effect {
+    fn finish(&mut self, result: JobResult, cx: &mut impl Context<Self>) {
+        self.call(Input::Request(ToDiskMachine::Finished(self.finished(result))), cx);
+    }
+
+    fn finished(&self, result: JobResult) -> Finished {
+        Finished { run: self.run, result, size: Some(self.database.size()) }
+    }
+
+    /// Steps the shipped machine.
+    fn call<C: Context<Self>>(&mut self, input: InputOf<DiskMachine<Echo>>, cx: &mut C) {
+        let Self { refusal: None, machine, ledger, timers, .. } = self else { return };
+        let committed = machine.replica.raft().commit();
+        let mut jobs = Vec::new();
+        let emit = |effect: EffectOf<DiskMachine<Echo>>, cx: &mut C| match effect {
+            Effect::Notify { notice: FromDiskMachine::Job(job), release } => jobs.push((job, release)),
             Effect::SetTimer { timer, after } => {
                 timers.insert(timer);
                 cx.set_timer(timer, after);
@@ -371,19 +463,25 @@ impl Host {
                 timers.remove(&timer);
                 cx.cancel_timer(timer);
             }
-            effect => Context::<Node>::emit(&mut ledger.context(cx.now(), || 0), effect),
+            effect => {
+                let effect = with_notice(effect, |notice| match notice {
+                    FromDiskMachine::Replica(notice) => notice,
+                    FromDiskMachine::Job(_) => unreachable!("the first arm takes each job"),
+                });
+                Context::<Node>::emit(&mut ledger.context(cx.now(), || 0), effect);
+            }
         };
-        let mut inner = InnerContext::<Self, _, _, Message>::new(cx, emit);
-        match input {
-            Ok(input) => on_disk.step(replica, input, &mut inner),
-            Err(result) => on_disk.finish(replica, result, &mut inner),
-        }
-        require(on_disk.check(replica).is_ok(), INVARIANTS, cx);
-        let jobs: Vec<_> = std::iter::from_fn(|| on_disk.take_job()).collect();
+        machine.step(input, &mut InnerContext::<Self, _, _, Message>::new(cx, emit));
+        require(machine.on_disk.check(&machine.replica).is_ok(), INVARIANTS, cx);
+        // A measurement changes nothing, so it takes no step of a worker.
+        let measures = jobs.pop_if(|(job, _)| *job == Job::Measure).is_some();
 
         self.report_committed(committed, cx);
         jobs.into_iter().for_each(|(job, release)| self.queue(job, release, cx));
         self.release_outputs(cx);
+        if measures {
+            self.finish(JobResult::Measured, cx);
+        }
     }
 
     fn followers(&self) -> &[raft::Progress] {
@@ -449,13 +547,13 @@ impl Host {
                 Output::Send { to, message } => {
                     require(!has_chunk(&message) || self.stores_copy(), MARKER, cx);
                     if !self.is_isolated {
-                        self.promises.on_sent(self.replica.raft(), to, &message);
+                        self.promises.on_sent(self.machine.replica.raft(), to, &message);
                         cx.send_immediate(to, message);
                     }
                 }
                 Output::Loopback(message) => {
                     let me = self.replica.raft().id();
-                    self.promises.on_sent(self.replica.raft(), me, &message);
+                    self.promises.on_sent(self.machine.replica.raft(), me, &message);
                     self.inbox.push_back(Input::Message { from: me, message });
                 }
                 Output::Load { log, from, upto } => self.load(log, from, upto),

@@ -9,6 +9,7 @@ use quorate::replicated::{Member, Operation};
 
 use super::database::{Data, Database, Row};
 use super::host::{Host, Store};
+use super::internal::replicated::assumed_permit;
 use super::internal::replicated::disk::{self, CopyWriter, EncodedBatch, FilePart, Job, Rebuild};
 use super::judge::{Checked, Judge, ensure, has_unique_values};
 
@@ -39,7 +40,8 @@ pub(super) fn back_up(host: &Host) -> Result<Vec<u8>, BackupFault> {
     let raft = host.replica.raft();
     let data = &host.database.current;
     let source = Identity { cluster: raft.config().cluster, node: raft.id() };
-    let mut writer = CopyWriter::new(source, APPLICATION, data.stamp.as_deref(), UNIX_TIME)?;
+    let permit = assumed_permit(source.cluster, UNIX_TIME);
+    let mut writer = CopyWriter::new(source, APPLICATION, data.stamp.as_deref(), &permit)?;
     let mut file = Vec::new();
     for part in data.parts() {
         file.extend(writer.add(part)?);

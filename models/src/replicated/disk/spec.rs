@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::database::{Database, command};
 use super::healing::{COMMITS, commits_again};
 use super::host::{Event, Host, INVARIANTS, JOBS, MARKER, Outage, PARTS, READER, Report, Store, WRONG_STATE};
-use super::internal::replicated::disk::Job;
+use super::internal::replicated::disk::{Job, JobResult};
 use super::judge::{Checked, DATA, Judge, ONCE, READS, RESPONSES, STARTS, ensure};
 use super::promises::PROMISES;
 use super::rebuilding::{RECOVERED, check_recovered, recover};
@@ -85,6 +85,7 @@ pub(super) enum Goal {
     ReplacedSuffix,
     RefusedRetry,
     AcknowledgedRetry,
+    StaleSync,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -164,6 +165,7 @@ impl Spec for DiskSpec {
             store.apply(record).map_err(RecoverError::config)?;
         }
         Host::new(Member { me, config: Arc::clone(&self.config) }, store, Database::default())
+            .map(Host::deferring_catch_up)
     }
 
     /// A host compares its replica with its own store.
@@ -179,6 +181,7 @@ impl Spec for DiskSpec {
             return;
         }
         events.extend(PARTS.into_iter().filter(|part| host.can_advance(*part)).map(Event::Advance));
+        events.extend(host.stale_result().map(|_| Event::StaleResult));
         if history.faults < self.max_faults {
             let faults = self.faults.iter().filter(|(at, _)| *at == node.0);
             events.extend(faults.map(|(_, fault)| fault.clone()));
@@ -241,6 +244,7 @@ impl Spec for DiskSpec {
             ReplacedSuffix => "a write is replaced before any entry takes its index",
             RefusedRetry => "the quota refuses the retry of a command that has run",
             AcknowledgedRetry => "a restored node refuses a retry that its client has given up",
+            StaleSync => "the fsync of an earlier run is reported while this run waits for its own",
         });
         let always = [DATA, ONCE, RESPONSES, READS, STARTS, WRONG_STATE, READER, MARKER, JOBS, INVARIANTS];
         let observed = always.into_iter().chain(self.checks_recovery.then_some(RECOVERED));
@@ -348,6 +352,11 @@ impl Goal {
             }
             Self::CopyAtMarker => old.snapshot == new.snapshot && !before.stores_copy() && after.stores_copy(),
             Self::Behind => matches!(after.halt(), Some(Halt::StateBehind(_))),
+            Self::StaleSync => {
+                let has_arrived = matches!(seen.event, spec::Event::Requested(Event::StaleResult));
+                let is_unsynced = before.database.current != before.database.durable;
+                has_arrived && before.stale_result() == Some(&JobResult::Synced) && before.waits_for_sync() && is_unsynced
+            }
             Self::Foreign => after.halt() == Some(Halt::ForeignState),
             Self::ObsoleteSuffix => {
                 let next = after.store.entry(raft::LOG, stamped.index.0 + 1);

@@ -7,7 +7,7 @@ use quorate::raft::Timer::{Election, Heartbeat, Probe};
 use quorate::replicated::{Request, SessionId, Timer};
 
 use super::host::Event::{self, Break, Isolate, Restart, Resume};
-use super::host::Outage::{Deletion, Kill, PowerCut, Swap};
+use super::host::Outage::{Deletion, Kill, PowerCut, Recovery, Swap};
 use super::host::Part::{self, Copier, Inbox, Store, Writer};
 use super::spec::Step::{self, Acknowledging, Do, Numbered, Open, Read, ReadLocal, Write};
 use super::spec::{DiskSpec, Goal};
@@ -38,6 +38,11 @@ pub(in crate::replicated) fn add_to(protocol: Protocol) -> Protocol {
             "disk-late-retry",
             "an acknowledged command that arrives again, also after a marker",
             late_retry,
+        )
+        .world(
+            "disk-stale-result",
+            "results of jobs that arrive after a recovery in the same process",
+            stale_result,
         )
         .world("disk-transfer", "a copy that is made during writes, and installed across a crash", transfer)
         .world("disk-second-copy", "the copy of a new leader during an installation", second_copy)
@@ -103,6 +108,15 @@ fn late_retry(level: Level) -> Bounded {
     let steps = [(0, Acknowledging), (0, Write), (0, Numbered)];
     let spec = DiskSpec::new(1, &prepared, &steps, &[Goal::AcknowledgedRetry]).with_markers();
     spec.with_faults(by_level(level, 1, 2, 2), &[(0, Restart(Kill)), (0, Restart(PowerCut))])
+        .alone()
+        .bounded()
+}
+
+/// A result of the earlier run may arrive at any step of the next one, also when that one waits for the same kind of job.
+fn stale_result(level: Level) -> Bounded {
+    let prepared = [(0, ELECT), (0, hold(Writer)), (0, Write)];
+    let spec = DiskSpec::new(1, &prepared, &[(0, Write), (0, Write)], &[Goal::StaleSync]).with_markers();
+    spec.with_faults(by_level(level, 2, 2, 3), &[(0, Restart(Recovery)), (0, Restart(PowerCut))])
         .alone()
         .bounded()
 }

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use arbitrary::{Result as Drawn, Unstructured};
 use quorate::id::{ClusterId, NodeId};
+use quorate::internal::replicated::back_up_unread;
 use quorate::raft::StoreId;
 use quorate::replicated::backup::{
-    BackupFault, BackupStep, BackupSummary, BackupVerifier, BackupWriter, NewCluster, Restoration,
-    RestorationStep,
+    BackupFault, BackupStep, BackupSummary, BackupVerifier, NewCluster, Restoration, RestorationStep,
 };
 use quorate::replicated::{Config, Member};
 use quorate_check::fuzz::Outcome;
@@ -76,7 +76,7 @@ pub fn backup(bytes: &[u8]) -> Outcome {
     ensure(restored.history.len() == state.len() + 1, RESTORED)?;
 
     let recovery = Restoration::from_survivor(new_cluster, Counter::default(), &host.disk);
-    match recovery.and_then(|recovery| restore(recovery, &[], plan)) {
+    match restore(recovery, &[], plan) {
         Ok(disk) => {
             let recovered = run_founder(old.workload.succeeded_by(config, Vec::new()), disk)?;
             // A node applies an entry once a majority has stored it, so only a sole voter must have it on its own disk.
@@ -97,7 +97,7 @@ fn arbitrary_start(u: &mut Unstructured<'_>) -> Drawn<(Plan, Service)> {
 
 #[inline]
 fn back_up(replica: &Node, plan: Plan) -> Result<(Vec<u8>, BackupSummary), BackupFault> {
-    let mut writer = BackupWriter::new(replica, Duration::from_secs(plan.unix_seconds.into()))?;
+    let mut writer = back_up_unread(replica, Duration::from_secs(plan.unix_seconds.into()))?;
     let mut file = Vec::new();
     loop {
         match writer.next_step(&replica.status())? {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate::Run;
 use quorate::id::NodeId;
-use quorate::internal::replicated::{AddressBook, Condition, PeerChange, Place, Vitals, Watch};
+use quorate::internal::replicated::{AddressBook, Condition, PeerChange, Place, Publisher, Vitals};
 use quorate::raft::MemberChange;
 use quorate::time::Time;
 use quorate_check::spec::ensure;
@@ -17,7 +17,7 @@ const READY: &str = "a ready node is a member, and knows a leader";
 const REACHABLE: &str = "the transport has the address of every member that has one";
 
 pub(super) struct Monitor {
-    watch: Watch,
+    publisher: Publisher,
     vitals: Vitals,
     book: AddressBook<Port>,
     /// The peers of the transport.
@@ -33,8 +33,8 @@ impl Monitor {
         let configured = raft.config().voters.iter().map(|node| (*node, Port(9))).collect();
         let is_hosted = false;
         Self {
-            watch: Watch::default(),
-            vitals: Watch::first_vitals(replica, now),
+            publisher: Publisher::default(),
+            vitals: Publisher::first_vitals(replica, now),
             book: AddressBook::new(raft.id(), configured, Arc::clone(raft.membership()), is_hosted),
             peers: BTreeMap::new(),
         }
@@ -47,7 +47,7 @@ impl Monitor {
 
     pub(super) fn check(&mut self, replica: &Node, now: Time) -> Checked {
         let members = replica.raft().membership();
-        self.watch.publish(replica, now, &mut self.vitals);
+        self.publisher.publish(replica, now, &mut self.vitals);
         self.vitals.at = now;
         let is_stopping = false;
         let health = self.vitals.read(now, is_stopping, None);

@@ -304,7 +304,6 @@ impl Workload for Service {
                 self.awaited.insert(id, (node, asked, purpose));
             }
         }
-        self.outbox.push((me, Request::CatchUp));
         let mut config = self.config.clone();
         if !config.raft.voters.contains(&me) {
             config.raft.voters.clear();

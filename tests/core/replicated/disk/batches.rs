@@ -22,8 +22,7 @@ fn a_long_batch_deposes_nobody_and_hands_over_after_a_minute() {
     assert_eq!(fixture.write(follower), Ok(2));
     fixture.wait(50);
     assert_eq!((fixture.leader(), fixture.host(leader).replica.raft().term()), (Some(leader), term));
-    let condition =
-        fixture.host(leader).on_disk.as_ref().unwrap().condition(Condition::Ready, fixture.cluster.now);
+    let condition = fixture.host(leader).on_disk.condition(Condition::Ready, fixture.cluster.now);
     assert!(
         matches!(condition, Condition::Applying(time) if time > Duration::from_secs(50)),
         "{condition:?}"

@@ -9,7 +9,7 @@ use quorate::replicated::{Message, Request};
 use super::fixture::Fixture;
 use super::host::{Event, Part};
 use super::internal::replicated::disk::Job;
-use super::internal::replicated::{Condition, Obstacle, Watch};
+use super::internal::replicated::{Condition, Observer, Obstacle, Publisher, observe};
 
 const TICK: Duration = Duration::from_millis(50);
 
@@ -42,18 +42,18 @@ fn no_copy_is_made_or_retained_without_a_reader() {
 fn a_follower_is_not_ready_while_it_waits_for_a_copy() {
     let (mut fixture, [leader, _, lagging]) = Fixture::lagging(|_| {});
     begin_copy(&mut fixture, leader, lagging);
-    let mut watch = Watch::default();
+    // This observer has missed the leader's only append, so it knows the commit index from no message.
+    let mut observer = Observer::default();
     let mut condition_after_tick = |fixture: &mut Fixture| {
         fixture.cluster.delivered.clear();
         fixture.advance(TICK * 2);
         let now = fixture.cluster.now;
         let replica = &fixture.host(lagging).replica;
         for (from, _, message) in fixture.cluster.delivered.iter().filter(|(_, to, _)| *to == lagging) {
-            watch.on_message(*from, message, replica.raft(), now);
+            let of_raft = if let Message::Raft(message) = message { Some(message) } else { None };
+            observer.on_raft_message(*from, of_raft, replica.raft(), now);
         }
-        let mut vitals = Watch::first_vitals(replica, now);
-        watch.publish(replica, now, &mut vitals);
-        vitals.condition
+        observe(&mut observer, replica, now)
     };
     for _ in 0..30 {
         assert_ne!(condition_after_tick(&mut fixture), Condition::Ready);
@@ -61,6 +61,7 @@ fn a_follower_is_not_ready_while_it_waits_for_a_copy() {
 
     fixture.event(leader, Event::Resume(Part::Copier));
     assert!((0..30).any(|_| condition_after_tick(&mut fixture) == Condition::Ready));
+    assert_eq!(fixture.host(lagging).condition(fixture.cluster.now), Condition::Ready);
 }
 
 #[test]
@@ -164,7 +165,7 @@ fn a_leader_that_has_diverged_gives_up_its_copy() {
 fn a_leader_that_has_diverged_says_why_it_sends_no_copy() {
     let (mut fixture, [leader, follower, lagging]) = Fixture::lagging(|_| {});
     let obstacles = |fixture: &Fixture| {
-        let vitals = Watch::first_vitals(&fixture.host(leader).replica, fixture.cluster.now);
+        let vitals = Publisher::first_vitals(&fixture.host(leader).replica, fixture.cluster.now);
         [follower, lagging].map(|node| vitals.members.iter().find(|it| it.node == node).unwrap().waits_for)
     };
     begin_copy(&mut fixture, leader, lagging);

@@ -156,7 +156,7 @@ fn the_checkpoint_of_a_backup_takes_no_room_from_the_quota() {
         fixture.set_state_bytes(leader, 2800 * MIB);
         fixture.write_many(leader, 1);
         fixture.report_space(leader, 0, 7200 * MIB);
-        let on_disk = fixture.cluster.node_mut(leader).machine.on_disk.as_mut().unwrap();
+        let on_disk = &mut fixture.cluster.node_mut(leader).machine.on_disk;
         on_disk.set_backing_up(is_backing_up);
 
         // Otherwise another program has taken that space.

@@ -38,7 +38,10 @@ fn restore_purely(file: &[u8]) -> Cluster<Replica<Shelf>> {
 }
 
 fn back_up_purely(cluster: &mut Cluster<Replica<Shelf>>) -> Vec<u8> {
-    let mut writer = BackupWriter::new(cluster.machine(ME), NOW).unwrap();
+    cluster.request(ME, Request::Backup { id: RequestId(1), unix_time: NOW });
+    let answer = cluster.expect_notice(ME, |notice| notice.request().is_some());
+    let Notice::BackupReady { permit, .. } = answer else { panic!("{answer:?}") };
+    let mut writer = BackupWriter::new(cluster.machine(ME), permit).unwrap();
     let mut file = Vec::new();
     loop {
         match writer.next_step(&cluster.machine(ME).status()).unwrap() {

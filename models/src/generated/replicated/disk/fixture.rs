@@ -87,8 +87,7 @@ impl Fixture {
             short_log(config);
             configure(config);
         });
-        // As under the driver, the node was ready before its outage.
-        fixture.event(lagging, Event::Call(Request::CatchUp));
+        // The node catches up before its outage.
         fixture.cluster.deliver_all();
         fixture.event(lagging, Event::Isolate(true));
         fixture.write_many(leader, 30);

@@ -9,7 +9,7 @@ use super::super::ms;
 use super::fixture::{Fixture, KIB, MIB};
 use super::host::{Event, Part};
 use super::internal::replicated::Condition;
-use super::internal::replicated::disk::{Job, OnDisk};
+use super::internal::replicated::disk::Job;
 use crate::generated::dice::Dice;
 
 pub(super) const SCENARIOS: [fn(&mut Dice); 9] =
@@ -38,7 +38,7 @@ fn slow_batch(dice: &mut Dice) {
     let replica = &fixture.host(leader).replica;
     let backlog = replica.raft().commit().0 - replica.applied().0;
     assert!(backlog <= 4 * (max_pending as u64 + 1), "{backlog} entries are behind a batch");
-    let on_disk = fixture.host(leader).on_disk.as_ref().expect("the leader runs");
+    let on_disk = &fixture.host(leader).on_disk;
     for (busy_for, expected) in [(ms(1000), Condition::Ready), (ms(1001), Condition::Applying(ms(1001)))] {
         assert_eq!(on_disk.condition(Condition::Ready, began.after(busy_for)), expected);
         assert_eq!(on_disk.condition(Condition::NoLeader, began.after(busy_for)), Condition::NoLeader);
@@ -182,7 +182,7 @@ fn versions(dice: &mut Dice) {
 }
 
 fn set_reusable_bytes(fixture: &mut Fixture, node: NodeId, bytes: u64) {
-    OnDisk::set_reusable_bytes(&mut fixture.cluster.node_mut(node).machine.replica, bytes);
+    fixture.cluster.node_mut(node).machine.database.reusable_bytes = bytes;
 }
 
 /// The quota reserves three times the state, but counts the reusable part of its files only once, and no
@@ -205,7 +205,7 @@ fn quota(dice: &mut Dice) {
     assert_eq!(fixture.write(leader), if fits { Ok(2) } else { full });
     if fits {
         let is_backing_up = dice.one_in(2);
-        let on_disk = fixture.cluster.node_mut(leader).machine.on_disk.as_mut().expect("the leader runs");
+        let on_disk = &mut fixture.cluster.node_mut(leader).machine.on_disk;
         on_disk.set_backing_up(is_backing_up);
         fixture.report_space(leader, 0, 100 * MIB - state_bytes * 2);
         assert_eq!(

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use quorate::durable::{DurableState, Identity, Recover, RecoverError};
 use quorate::id::{CellId, ClusterId, LogId, NodeId};
+use quorate::internal::replicated::back_up_unread;
 use quorate::raft::{self, EntryPayload, Index, Position, StoreId};
 use quorate::replicated::backup::{
-    BackupFault, BackupStep, BackupSummary, BackupVerifier, BackupWriter, NewCluster, Restoration,
-    RestorationStep, Restored,
+    BackupFault, BackupStep, BackupSummary, BackupVerifier, NewCluster, Restoration, RestorationStep,
+    Restored,
 };
 use quorate::replicated::{ARCHIVE, Config, Halt, Member};
 use quorate::testing::{Cluster, Node};
@@ -118,7 +119,7 @@ fn check_backup(replica: &Replica, expected: &Expected, operator: &Operator, run
 
 /// A divergence that is found before the last block leaves the backup unfinished, for good.
 fn check_late_divergence(replica: &Replica, pages: &[String]) {
-    let mut writer = BackupWriter::new(replica, BACKUP_TIME).expect("a replica gives a backup");
+    let mut writer = back_up_unread(replica, BACKUP_TIME).expect("a replica gives a backup");
     let mut status = replica.status();
     assert!(matches!(writer.next_step(&status), Ok(BackupStep::Write(_))), "the state comes first");
     for page in pages {
@@ -255,7 +256,7 @@ impl Operator {
 
     fn recover(&self, survivor: &Unreliable<'_>) -> Result<(Restored, Store), BackupFault> {
         let cluster = self.new_cluster(&Store::default())?;
-        self.carry_out(Restoration::from_survivor(cluster, Tally::default(), survivor)?, &[])
+        self.carry_out(Restoration::from_survivor(cluster, Tally::default(), survivor), &[])
     }
 
     fn carry_out(
@@ -267,7 +268,14 @@ impl Operator {
         let mut store = Store::default();
         for _ in 0..100_000 {
             let step = restoration.next_step();
-            match step.inspect_err(|fault| assert_eq!(restoration.next_step().as_ref(), Err(fault)))? {
+            if let Err(fault) = &step {
+                assert_eq!(restoration.next_step().as_ref(), Err(fault));
+                assert!(
+                    Replica::recover(self.member(), &store, 0).is_err(),
+                    "no replica starts after a failure"
+                );
+            }
+            match step? {
                 RestorationStep::Read => restoration.feed(pieces.next().unwrap_or_default()),
                 RestorationStep::Write(records) => {
                     for record in records {
@@ -290,7 +298,7 @@ impl Operator {
 }
 
 fn back_up(replica: &Replica, pages: &[String]) -> Result<Vec<u8>, BackupFault> {
-    let mut writer = BackupWriter::new(replica, BACKUP_TIME)?;
+    let mut writer = back_up_unread(replica, BACKUP_TIME)?;
     assert_eq!(writer.pages(), pages.len() as u64);
     let mut file = Vec::new();
     for _ in 0..100_000 {

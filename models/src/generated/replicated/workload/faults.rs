@@ -130,9 +130,6 @@ impl Fixture {
             fixture.begin_run(id);
             fixture.end_step(id, Trigger::Other);
         }
-        for id in NODES {
-            fixture.catch_up(id);
-        }
         fixture.run_for(ms(300));
         fixture.is_lossy = true;
         fixture
@@ -192,13 +189,14 @@ impl Fixture {
             }
             Event::Loaded(input) => self.step(node, *input),
             Event::Arrival(packet) if self.cluster.network.is_connected(packet.from, node) => {
-                if let Some(Judges { monitor: Some(monitor), .. }) = self.judges.get_mut(&node) {
-                    let raft = self.cluster.machine(node).raft();
-                    monitor.on_message(packet.from, &packet.message, raft, self.cluster.now);
-                }
+                let leader = self.cluster.machine(node).raft().leader();
                 self.cluster.network.push_back((packet.from, node, packet.message.clone()));
                 self.cluster.deliver_one();
                 let is_admitted = self.cluster.delivered.pop().is_some();
+                if is_admitted && let Some(Judges { monitor: Some(monitor), .. }) = self.judges.get_mut(&node)
+                {
+                    monitor.on_message(packet.from, &packet.message, leader, self.cluster.now);
+                }
                 self.end_step(node, if is_admitted { Trigger::Arrival(&packet) } else { Trigger::Other });
             }
             Event::Arrival(_) => {}
@@ -412,14 +410,6 @@ impl Fixture {
         self.consensus.on_restart(id);
         self.begin_run(id);
         self.step(id, Input::Start);
-        self.catch_up(id);
-    }
-
-    /// A loop that reports the health of its node sends this request after each start.
-    fn catch_up(&mut self, id: NodeId) {
-        if self.vitals(id).is_some() {
-            self.step(id, Input::Request(Request::CatchUp));
-        }
     }
 
     fn member(&mut self, me: NodeId) -> Member {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate::id::NodeId;
 use quorate::internal::replicated::{
-    Condition, MemberHealth, Obstacle, Vitals, Watch, progress_of, with_disk,
+    Condition, MemberHealth, Obstacle, Publisher, Vitals, progress_of, with_disk,
 };
 use quorate::raft::{self, EntryPayload, Index, MemberInfo, Mode, Progress, Role, Status, StoreId};
 use quorate::replicated::Message;
@@ -17,7 +17,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 /// The health of one run of a node, and what the node has learned.
 pub(super) struct Monitor {
-    watch: Watch,
+    publisher: Publisher,
     pub(super) vitals: Vitals,
     /// The highest commit index, and the unapplied ones with the time of their arrival.
     commit: Index,
@@ -47,8 +47,8 @@ struct Behind {
 impl Monitor {
     pub(super) fn new(replica: &Replica, committed_before: Index, now: Time) -> Self {
         Self {
-            watch: Watch::default(),
-            vitals: Watch::first_vitals(replica, now),
+            publisher: Publisher::default(),
+            vitals: Publisher::first_vitals(replica, now),
             commit: Index(0),
             unapplied: VecDeque::new(),
             may_miss_commits: false,
@@ -63,15 +63,13 @@ impl Monitor {
         }
     }
 
-    /// `raft` is about to receive `message`.
-    pub(super) fn on_message(&mut self, from: NodeId, message: &Message, raft: &Raft, now: Time) {
-        self.watch.on_admission(from, message, true, raft);
-        self.watch.on_message(from, message, raft, now);
+    /// The node has admitted `message`, while it followed `leader`.
+    pub(super) fn on_message(&mut self, from: NodeId, message: &Message, leader: Option<NodeId>, now: Time) {
         if let Message::Room(bytes) = *message {
             let least = self.rooms.entry(from).or_insert(bytes);
             *least = bytes.min(*least);
         }
-        if raft.leader() == Some(from) {
+        if leader == Some(from) {
             self.contact = Some((from, now));
             match message {
                 Message::Raft(raft::Message::AppendEntries { commit, .. }) => {
@@ -88,11 +86,12 @@ impl Monitor {
 
     pub(super) fn on_step(&mut self, replica: &Replica, notices: &[Notice], now: Time) {
         let raft = replica.raft();
-        self.watch.publish(replica, now, &mut self.vitals);
+        self.publisher.publish(replica, now, &mut self.vitals);
         self.vitals.at = now;
         let is_loss = |it: &Notice| matches!(it, Notice::Raft(raft::Notice::LongMessagesLost { .. }));
         self.has_lost_long_messages |= notices.iter().any(is_loss);
         self.learn(raft.commit(), now);
+        self.contact.take_if(|_| raft.is_leader());
         self.unapplied.retain(|(index, _)| *index > replica.applied());
         assert_eq!((self.vitals.commit, self.vitals.last), (self.commit, raft.last().index), "the indices");
         self.check_condition(replica, now);

@@ -162,7 +162,7 @@ impl Clients {
                 log: self.dice.pick(&[LOG, LogId(99)]),
                 index: self.dice.pick(&[0, u64::MAX]),
             },
-            _ => Request::CatchUp,
+            _ => return,
         };
         fixture.send(node, request);
     }
