@@ -5,18 +5,12 @@
 //! Nothing can overtake a packet that is being written, so on a single connection a heartbeat could wait
 //! behind a megabyte of entries for longer than an election timeout.
 //!
-//! Each connection begins with an *introduction*, a line of text with the address at which the sender
-//! listens. Packets follow without further framing, because a `WireNode` finds their boundaries itself.
-//!
-//! The introduction lets us reply to a node whose address we do not know. Addresses are normally taken from
-//! the log. But a follower that was down while the current leader joined lacks that log entry, and the
-//! leader sends it only after the follower has replied.
+//! Packets follow each other without further framing, because a `WireNode` finds their boundaries itself.
 //!
 //! Peers are not authenticated, so run this only on a network that you trust.
 
 pub(crate) mod inbound;
-mod introduction;
-pub mod outbound;
+pub(crate) mod outbound;
 
 use std::time::Duration;
 

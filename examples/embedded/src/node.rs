@@ -5,17 +5,16 @@ use std::path::PathBuf;
 use std::{io, thread};
 
 use embedded::event_loop::EventLoop;
-use embedded::service::{Replica, Service};
+use embedded::service::{self, Addresses, Service};
 use embedded::store::Store;
 use embedded::{Fallible, clients};
-use quorate::durable::Identity;
 use quorate::id::{ClusterId, NodeId};
 use quorate::raft;
 use quorate::replicated::{Config, Member};
 
 #[derive(clap::Args)]
 pub(crate) struct Node {
-    /// The file that `create` has made.
+    /// The file that `create` has made. The map is beside it, in a directory with the extension `state`.
     store: PathBuf,
     /// The id of this node. Never give it to another node, or to another store.
     #[arg(long)]
@@ -52,16 +51,19 @@ impl Node {
     pub(crate) fn run(&self) -> Fallible {
         self.check_exposure("--address", self.address)?;
         self.check_exposure("--clients", self.clients)?;
+        if self.address.ip().is_unspecified() {
+            return Err(
+                format!("--address is the wildcard {}: name one that peers can reach", self.address).into()
+            );
+        }
         let me = NodeId(self.id);
-        let identity = Identity { cluster: ClusterId(self.cluster), node: me };
         let member = Member { me, config: self.config().into() };
         let store = Store::open(&self.store)?;
         let listener = listen("--address", self.address)?;
-        let mut event_loop =
-            EventLoop::<Replica, _>::recover(identity, member, store, listener, Service::new(me))?;
-        for &(founder, address) in &self.founders {
-            event_loop.peers().set_address(founder, address);
-        }
+        let mut addresses: Addresses = self.founders.iter().copied().collect();
+        addresses.insert(me, listener.local_addr()?);
+        let node = service::recover(member, &addresses, &store, &self.store.with_extension("state"))?;
+        let event_loop = EventLoop::new(node, store, listener, |handle| Service::start(addresses, handle))?;
 
         let _clients = clients::serve(listen("--clients", self.clients)?, event_loop.handle())?;
         if self.until_stdin_closes {

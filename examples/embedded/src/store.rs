@@ -10,8 +10,9 @@ use std::fs::{self, File};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
-use quorate::durable::{DurableState, Record, RecoverError};
-use quorate::id::{CellId, LogId};
+use quorate::durable::{DurableState, Identity, OwnedState, Record, RecoverError};
+use quorate::id::{CellId, ClusterId, LogId, NodeId};
+use quorate::node::{BlockingStore, DiskSpace};
 use quorate::wire::{DecodeError, decode_from_storage, encode_for_storage};
 use redb::{
     Database, DatabaseError, ReadableDatabase, ReadableTable, Table, TableDefinition, WriteTransaction,
@@ -20,7 +21,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::Fallible;
-use crate::disk::{Space, Storage};
 use bounds::Bounds;
 pub use error::StoreError;
 
@@ -29,6 +29,8 @@ const CELLS: TableDefinition<'_, u8, &[u8]> = TableDefinition::new("cells");
 const ENTRIES: TableDefinition<'_, (u8, u64), &[u8]> = TableDefinition::new("entries");
 /// The [`Bounds`] of each log that was ever written.
 const BOUNDS: TableDefinition<'_, u8, (u128, u128)> = TableDefinition::new("bounds");
+/// The only row has the cluster and the id of the node that owns the store.
+const OWNER: TableDefinition<'_, (), (u64, u64)> = TableDefinition::new("owner");
 
 /// The type of a cell or of a log entry.
 pub trait Value: Serialize + DeserializeOwned {}
@@ -49,9 +51,9 @@ impl Store {
         let file = File::options().read(true).write(true).create_new(true).open(path);
         let file = file.map_err(|error| format!("cannot create {}: {error}", path.display()))?;
         let database = Database::builder().create_with_backend(redb::backends::FileBackend::new(file))?;
-        let store = Self { database, path: fs::canonicalize(path)?, has_failed: false };
-        // An empty batch creates the tables, so that reads find them.
-        store.commit::<(), ()>(&[])?;
+        let mut store = Self { database, path: fs::canonicalize(path)?, has_failed: false };
+        // An empty transaction creates the tables, so that reads find them.
+        store.commit(|_| Ok(()))?;
         // The name of a new file survives a power cut only after an fsync of its directory.
         #[cfg(unix)]
         if let Some(directory) = store.path.parent() {
@@ -76,15 +78,28 @@ impl Store {
         Ok(Self { database, path: fs::canonicalize(path)?, has_failed: false })
     }
 
-    fn commit<V: Value, E: Value>(&self, records: &[Record<V, E>]) -> Result<(), StoreError> {
+    /// Makes `change` in one transaction, and fsyncs it.
+    fn commit(
+        &mut self,
+        change: impl FnOnce(&mut Tables<'_>) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        // If we accepted a change after a failed one, a later record would be durable without an earlier one.
+        if std::mem::replace(&mut self.has_failed, true) {
+            return Err(StoreError::PreviousWriteFailed);
+        }
         let mut transaction = self.database.begin_write()?;
         // With a single fsync, redb cannot tell a corrupt last commit from one that a crash interrupted, and
         // rolls it back. We may have acknowledged that commit, so we pay for a second fsync.
         transaction.set_two_phase_commit(true);
-        let mut tables = Tables::open(&transaction)?;
-        records.iter().try_for_each(|record| tables.apply(record))?;
-        drop(tables);
-        Ok(transaction.commit()?)
+        change(&mut Tables::open(&transaction)?)?;
+        transaction.commit()?;
+        self.has_failed = false;
+        Ok(())
+    }
+
+    fn read_owner(&self) -> Result<Option<Identity>, StoreError> {
+        let owner = self.database.begin_read()?.open_table(OWNER)?.get(())?.map(|row| row.value());
+        Ok(owner.map(|(cluster, node)| Identity { cluster: ClusterId(cluster), node: NodeId(node) }))
     }
 
     fn read_cell<V: Value>(&self, cell: CellId) -> Result<Option<V>, StoreError> {
@@ -112,7 +127,7 @@ impl Store {
     }
 }
 
-/// Recovery reads the store through this trait, before the disk thread starts.
+/// Recovery reads the store through this trait, before the store moves to its worker.
 impl<V: Value, E: Value> DurableState<V, E> for Store {
     fn cell(&self, cell: CellId) -> Result<Option<V>, RecoverError> {
         self.read_cell(cell).map_err(unreadable)
@@ -129,16 +144,24 @@ impl<V: Value, E: Value> DurableState<V, E> for Store {
     }
 }
 
-impl<V: Value, E: Value> Storage<V, E> for Store {
-    fn write(&mut self, records: &[Record<V, E>]) -> Result<(), StoreError> {
-        // If we accepted this batch after a failed one, a later record would be durable without an earlier one.
-        if self.has_failed {
-            return Err(StoreError::PreviousWriteFailed);
-        }
-        self.commit(records).inspect_err(|_| self.has_failed = true)
+impl<V: Value, E: Value> OwnedState<V, E> for Store {
+    fn owner(&self) -> Result<Option<Identity>, RecoverError> {
+        self.read_owner().map_err(unreadable)
+    }
+}
+
+impl<V: Value, E: Value> BlockingStore<V, E> for Store {
+    type Error = StoreError;
+
+    fn persist(&mut self, records: &[Record<V, E>]) -> Result<(), StoreError> {
+        self.commit(|tables| records.iter().try_for_each(|record| tables.apply(record)))
     }
 
-    fn load(
+    fn set_owner(&mut self, Identity { cluster, node }: Identity) -> Result<(), StoreError> {
+        self.commit(|tables| Ok(tables.owner.insert((), (cluster.0, node.0)).map(drop)?))
+    }
+
+    fn fetch(
         &self,
         log: LogId,
         range: RangeInclusive<u64>,
@@ -163,10 +186,14 @@ impl<V: Value, E: Value> Storage<V, E> for Store {
         })
     }
 
-    fn space(&self) -> Option<Space> {
+    fn space(&self) -> DiskSpace {
         // redb reuses free pages inside the file. We count them as used, which errs on the safe side.
-        let used_bytes = fs::metadata(&self.path).ok()?.len();
-        Some(Space { used_bytes, free_bytes: free_bytes(&self.path)? })
+        let used_bytes = fs::metadata(&self.path).ok().map(|file| file.len());
+        DiskSpace { used_bytes, free_bytes: free_bytes(&self.path) }
+    }
+
+    fn corruption(error: &StoreError) -> Option<String> {
+        matches!(error, StoreError::CorruptEntry { .. }).then(|| "its checksum does not match".to_owned())
     }
 }
 
@@ -175,6 +202,7 @@ struct Tables<'a> {
     cells: Table<'a, u8, &'static [u8]>,
     entries: Table<'a, (u8, u64), &'static [u8]>,
     bounds: Table<'a, u8, (u128, u128)>,
+    owner: Table<'a, (), (u64, u64)>,
 }
 
 impl<'a> Tables<'a> {
@@ -183,6 +211,7 @@ impl<'a> Tables<'a> {
             cells: transaction.open_table(CELLS)?,
             entries: transaction.open_table(ENTRIES)?,
             bounds: transaction.open_table(BOUNDS)?,
+            owner: transaction.open_table(OWNER)?,
         })
     }
 

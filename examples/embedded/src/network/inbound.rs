@@ -6,11 +6,10 @@ use std::io::{self, BufRead, BufReader};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use quorate::id::NodeId;
-use quorate::node::{InboundStream, WireNode};
+use quorate::node::{InboundStream, StreamStep, WireNode};
 use quorate::time::Time;
 
-use super::{RECEIVER_IDLE_TIMEOUT, introduction};
+use super::RECEIVER_IDLE_TIMEOUT;
 use crate::event_loop::Embeddable;
 use crate::listener::Listener;
 
@@ -21,7 +20,7 @@ pub(crate) struct ConnectionId(u64);
 
 /// What the thread of a connection reports to the event loop.
 pub(crate) enum Event {
-    Opened { id: ConnectionId, socket: TcpStream, sender_address: SocketAddr },
+    Opened { id: ConnectionId, socket: TcpStream },
     Received { id: ConnectionId, bytes: Vec<u8> },
     Closed { id: ConnectionId },
 }
@@ -36,8 +35,6 @@ struct Connection {
     /// Holds the start of a packet until the rest arrives.
     stream: InboundStream,
     socket: TcpStream,
-    /// The address from the introduction.
-    sender_address: SocketAddr,
 }
 
 impl Drop for Connection {
@@ -65,38 +62,31 @@ impl Inbound {
         Ok(Self { _listener: listener, connections: BTreeMap::new() })
     }
 
-    /// Passes received bytes to `node`. Returns their sender and the address that it has introduced itself
-    /// with, once the node has checked that the sender belongs to our cluster.
+    /// Passes received bytes to `node`.
     pub(crate) fn handle<M: Embeddable>(
         &mut self,
         event: Event,
-        node: &mut WireNode<M>,
+        node: &mut WireNode<M, SocketAddr>,
         now: Time,
-    ) -> Option<(NodeId, SocketAddr)> {
+    ) {
         match event {
-            Event::Opened { id, socket, sender_address } => {
+            Event::Opened { id, socket } => {
                 // With mutual TLS, this would be the id in the peer's certificate.
                 let authenticated = None;
                 let stream = node.accept(authenticated);
-                self.connections.insert(id, Connection { stream, socket, sender_address });
+                self.connections.insert(id, Connection { stream, socket });
             }
             Event::Received { id, bytes } => {
-                let connection = self.connections.get_mut(&id)?;
-                match node.receive_stream(&mut connection.stream, &bytes, now) {
-                    // Only a peer that runs `quorate::driver` needs the keep-alive.
-                    Ok(_keep_alive) => return Some((connection.stream.sender()?, connection.sender_address)),
-                    // We cannot find the next packet in this stream, but the node itself is unharmed.
-                    Err(error) => {
-                        eprintln!("closed a connection from {}: {error}", connection.sender_address);
-                        self.connections.remove(&id);
-                    }
+                let Some(connection) = self.connections.get_mut(&id) else { return };
+                // We ignore `StreamStep::Reply`, which only a peer that runs `quorate::driver` needs.
+                if node.receive_stream(&mut connection.stream, &bytes, now) == StreamStep::Close {
+                    self.connections.remove(&id);
                 }
             }
             Event::Closed { id } => {
                 self.connections.remove(&id);
             }
         }
-        None
     }
 }
 
@@ -104,8 +94,7 @@ impl Inbound {
 fn read(id: ConnectionId, socket: TcpStream, deliver: &impl Fn(Event) -> bool) -> io::Result<()> {
     socket.set_read_timeout(Some(RECEIVER_IDLE_TIMEOUT))?;
     let mut reader = BufReader::with_capacity(READ_BUFFER_BYTES, socket.try_clone()?);
-    let Some(sender_address) = introduction::read(&mut reader)? else { return Ok(()) };
-    if !deliver(Event::Opened { id, socket, sender_address }) {
+    if !deliver(Event::Opened { id, socket }) {
         return Ok(());
     }
     loop {

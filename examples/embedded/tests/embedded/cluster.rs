@@ -96,6 +96,8 @@ impl Cluster {
         let needed = self.status(node, "applied") + TRAILING_ENTRIES;
         while self.running.iter().any(|&other| self.status(other, "snapshot") <= needed) {
             assert!(self.written < 1000, "the log is not compacted");
+            // The log must grow by about half of the database's file. This command adds to the log alone.
+            self.ask(node, &format!("delete {}", "x".repeat(60_000)));
             self.write(node);
         }
     }

@@ -9,10 +9,11 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use embedded::Fallible;
-use embedded::event_loop::{Application, EventLoop, Handle, Host};
+use embedded::event_loop::{Application, EventLoop, Handle, MAX_PACKET_BYTES};
 use embedded::store::Store;
 use quorate::durable::Identity;
 use quorate::id::{ClusterId, NodeId};
+use quorate::node::{WireNode, WireOptions};
 use quorate::testing::conformance::{self, Disk, Driver, NODES, Observation, Probe, Script};
 use tempfile::TempDir;
 
@@ -60,10 +61,10 @@ impl Driver for Nodes {
         let disk = Arc::clone(&store.disk);
         let listener = self.listeners[&node].try_clone().unwrap();
         let (sender, notices) = channel();
-        let mut event_loop = EventLoop::recover(identity, (), store, listener, Relay(sender)).unwrap();
-        for (peer, listener) in &self.listeners {
-            event_loop.peers().set_address(*peer, listener.local_addr().unwrap());
-        }
+        let addresses = self.listeners.iter().map(|(peer, listener)| (*peer, listener.local_addr().unwrap()));
+        let options = WireOptions::new(identity, MAX_PACKET_BYTES).with_addresses(addresses);
+        let probe = WireNode::<Probe, _>::recover(options, (), &store, 0).unwrap();
+        let event_loop = EventLoop::new(probe, store, listener, |_| Relay(sender)).unwrap();
         let handle = event_loop.handle();
         let thread = thread::spawn(move || event_loop.run());
         self.running.insert(node, Running { handle, notices, disk, thread });
@@ -71,7 +72,7 @@ impl Driver for Nodes {
 
     fn crash(&mut self, node: NodeId) {
         let running = self.running.remove(&node).unwrap();
-        // A paused write must neither reach the store nor keep the disk thread from exiting.
+        // A paused write must neither reach the store nor keep the store's worker from exiting.
         running.disk.set(Disk::Failing);
         running.handle.stop();
         let _ = running.thread.join().unwrap();
@@ -96,11 +97,11 @@ struct Relay(Sender<Observation>);
 impl Application<Probe> for Relay {
     type Input = Script;
 
-    fn on_input(&mut self, script: Script, host: &mut Host<Probe>) {
-        host.request(script);
+    fn on_input(&mut self, script: Script, _: &Probe) -> Option<Script> {
+        Some(script)
     }
 
-    fn on_notice(&mut self, notice: Observation, _: &mut Host<Probe>) -> Fallible {
+    fn on_notice(&mut self, notice: Observation, _: &Probe) -> Fallible {
         Ok(self.0.send(notice)?)
     }
 }

@@ -7,10 +7,9 @@ use std::thread::{self, JoinHandle};
 use embedded::Fallible;
 use embedded::event_loop::{EventLoop, Handle};
 use embedded::protocol::Reply;
-use embedded::service::{Call, Replica, Service};
+use embedded::service::{self, Addresses, Call, Replica, Service};
 use embedded::store::Store;
 use example_support::{TIMEOUT, wait};
-use quorate::durable::Identity;
 use quorate::id::{ClusterId, NodeId};
 use quorate::raft;
 use quorate::replicated::{Config, Halt, Member};
@@ -24,16 +23,17 @@ struct Node {
 }
 
 impl Node {
-    fn start(store: FaultyStore) -> Self {
+    fn start(store: FaultyStore, directory: &TempDir) -> Self {
         let me = NodeId(1);
-        let identity = Identity { cluster: ClusterId(1), node: me };
-        let mut config = Config::new(raft::Config::new(identity.cluster, [me]));
+        let mut config = Config::new(raft::Config::new(ClusterId(1), [me]));
         config.compact_after_bytes = 100;
         // Without trailing entries, a restarted node has to load its snapshot.
         config.raft.trailing_entries = 0;
         let member = Member { me, config: config.into() };
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let event_loop = EventLoop::recover(identity, member, store, listener, Service::new(me)).unwrap();
+        let node = service::recover(member, &Addresses::new(), &store, directory.path()).unwrap();
+        let event_loop =
+            EventLoop::new(node, store, listener, |handle| Service::start(Addresses::new(), handle)).unwrap();
         Self { handle: event_loop.handle(), thread: thread::spawn(move || event_loop.run()) }
     }
 
@@ -57,7 +57,7 @@ fn a_full_disk_rejects_puts_but_accepts_deletions() {
     let mut store = FaultyStore::open(&file);
     store.is_full = true;
 
-    let node = Node::start(store);
+    let node = Node::start(store, &directory);
     wait("a rejection", || node.ask("put key value").err().filter(|reason| reason.contains("nearly full")));
     wait("a deletion", || node.ask("delete key").ok());
     node.stop();
@@ -68,19 +68,20 @@ fn the_replica_is_told_of_a_corrupt_entry() {
     let directory = TempDir::new().unwrap();
     let file = directory.path().join("store.redb");
     Store::create(&file).unwrap();
-    let node = Node::start(FaultyStore::open(&file));
+    let node = Node::start(FaultyStore::open(&file), &directory);
+    // The log must grow by about half of the database's file before a snapshot is due.
     wait("a snapshot", || {
-        node.ask("put key value").ok()?;
+        node.ask(&format!("put key {}", "x".repeat(60_000))).ok()?;
         node.ask("status").ok().filter(|status| !status.contains("snapshot=0 "))
     });
     // This write is acknowledged only after the records of the snapshot are durable.
     wait("a write", || node.ask("put key value").ok());
     node.stop();
 
-    // After a restart, the replica has no state in memory with which to replace the snapshot, so it halts.
+    // After a restart, the replica has no sessions in memory with which to replace the snapshot, so it halts.
     let mut store = FaultyStore::open(&file);
     store.has_corrupt_loads = true;
-    let node = Node::start(store);
+    let node = Node::start(store, &directory);
     wait("the loop to stop", || node.thread.is_finished().then_some(()));
     let error = node.thread.join().unwrap().unwrap_err();
     assert!(matches!(error.downcast_ref(), Some(Halt::Damaged(_))), "{error}");

@@ -5,10 +5,10 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex};
 
-use embedded::disk::{Space, Storage};
 use embedded::store::{Store, StoreError, Value};
-use quorate::durable::{DurableState, Record, RecoverError};
+use quorate::durable::{DurableState, Identity, OwnedState, Record, RecoverError};
 use quorate::id::{CellId, LogId};
+use quorate::node::{BlockingStore, DiskSpace};
 use quorate::testing::conformance::Disk;
 
 pub(crate) struct FaultyStore {
@@ -43,15 +43,31 @@ impl<V: Value, E: Value> DurableState<V, E> for FaultyStore {
     }
 }
 
-impl<V: Value, E: Value> Storage<V, E> for FaultyStore {
-    fn write(&mut self, records: &[Record<V, E>]) -> Result<(), StoreError> {
+impl<V: Value, E: Value> OwnedState<V, E> for FaultyStore {
+    fn owner(&self) -> Result<Option<Identity>, RecoverError> {
+        OwnedState::<V, E>::owner(&self.store)
+    }
+}
+
+impl<V: Value, E: Value> BlockingStore<V, E> for FaultyStore {
+    type Error = StoreError;
+
+    fn set_owner(&mut self, owner: Identity) -> Result<(), StoreError> {
+        BlockingStore::<V, E>::set_owner(&mut self.store, owner)
+    }
+
+    fn corruption(error: &StoreError) -> Option<String> {
+        <Store as BlockingStore<V, E>>::corruption(error)
+    }
+
+    fn persist(&mut self, records: &[Record<V, E>]) -> Result<(), StoreError> {
         if self.disk.wait_while_paused() == Disk::Failing {
             return Err(redb::Error::Io(io::Error::other("an injected failure")).into());
         }
-        self.store.write(records)
+        self.store.persist(records)
     }
 
-    fn load(
+    fn fetch(
         &self,
         log: LogId,
         range: RangeInclusive<u64>,
@@ -61,15 +77,16 @@ impl<V: Value, E: Value> Storage<V, E> for FaultyStore {
         if self.has_corrupt_loads {
             return Err(StoreError::CorruptEntry { log, index: *range.start() });
         }
-        Storage::<V, E>::load(&self.store, log, range, max_bytes, entries)
+        BlockingStore::<V, E>::fetch(&self.store, log, range, max_bytes, entries)
     }
 
-    fn space(&self) -> Option<Space> {
-        self.is_full.then_some(Space { used_bytes: 1 << 30, free_bytes: 48 << 20 })
+    fn space(&self) -> DiskSpace {
+        let full = DiskSpace { used_bytes: Some(1 << 30), free_bytes: Some(48 << 20) };
+        if self.is_full { full } else { DiskSpace::UNKNOWN }
     }
 }
 
-/// Pauses writes, or makes them fail, while the disk thread owns the store.
+/// Pauses writes, or makes them fail, while a worker owns the store.
 pub(crate) struct DiskSwitch {
     state: Mutex<Disk>,
     changed: Condvar,

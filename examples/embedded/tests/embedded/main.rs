@@ -8,6 +8,7 @@
 
 mod cluster;
 mod conformance;
+mod database;
 mod disk_faults;
 mod faulty_store;
 mod processes;

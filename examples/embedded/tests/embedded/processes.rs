@@ -64,7 +64,7 @@ fn invalid_input_is_rejected_and_the_node_continues() {
         let reply = exchange(cluster.client_address(1), line).unwrap();
         assert!(reply.starts_with(&format!("error {reason}")), "{reply}");
     }
-    for start in ["no introduction\n", "127.0.0.1:1\n"] {
+    for start in ["", "GET / HTTP/1.1\r\n"] {
         let mut stream = TcpStream::connect(cluster.peer_address(1)).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         stream.write_all(format!("{start}{}", "no packet ".repeat(20)).as_bytes()).unwrap();
