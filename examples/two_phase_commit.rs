@@ -76,12 +76,6 @@ impl Application<Role> for Databases {
         let Notice::Right(notice) = notice else { return None };
         self.0.get_mut(&node.id())?.on_notice(notice).map(Either::Right)
     }
-
-    /// A participant that has crashed may not know what its database has prepared, so the database must ask.
-    fn on_restart(&mut self, node: &Node<Role>) -> Vec<<Role as Machine>::Request> {
-        let prepared = self.0.get(&node.id()).and_then(|database| database.prepared);
-        prepared.map(|tx| Either::Right(participant::Request::QueryOutcome { tx })).into_iter().collect()
-    }
 }
 
 type Bank = Cluster<Role, Databases>;

@@ -37,7 +37,7 @@ pub mod ways_out;
 pub(crate) mod worlds;
 
 pub use history::{
-    ApplicationState, History, Instruction, ParticipantHistory, TransactionHistory, WriteOffHistory,
+    ApplicationState, History, Instruction, Leftover, ParticipantHistory, TransactionHistory, WriteOffHistory,
 };
 pub use spec::{CommitSpec, Expect, PlannedTransaction};
 pub use worlds::protocol;

@@ -7,7 +7,7 @@
 //!
 //! 1. Run one [`Coordinator`], and a [`Participant`] beside each database. A [`Config`] lists their nodes.
 //! 2. Send [`coordinator::Request::Begin`] with the work of each participant.
-//! 3. Answer each [`participant::Notice::Prepare`] with a [`Vote`], and later [carry out the outcome](#what-the-application-must-do).
+//! 3. Answer each [`participant::Notice::Prepare`] with a [`Vote`], and later [carry out the outcome](#the-notices-of-a-participant).
 //! 4. [`coordinator::Notice::Decided`] reports the [`Outcome`].
 //!
 //! For services that make reservations and cannot hold locks, see [`tcc`]. [`Message`], [`JOURNAL`], and each
@@ -54,34 +54,33 @@
 //! | before a commit is announced | the decision, and who must acknowledge it | the decision, which also ends it |
 //! | before an abort is announced | nothing: it is forgotten immediately | the decision, and who must acknowledge it |
 //! | when all have acknowledged | an end record | an end record |
-//! | at a participant | its vote, the outcome, and that the outcome was carried out | the same |
+//! | at a participant | the prepare, its vote, the outcome, and that the outcome was carried out | the same |
 //!
-//! A participant also persists "no" and read-only votes, although the literature does not log them. Otherwise
-//! a delayed duplicate of the prepare would look like a new transaction, and could get a different vote.
+//! A participant persists two things that the literature does not log. It records a prepare before it asks its
+//! application, because a crash before the vote would otherwise leave locks that no notice ever releases. It
+//! records "no" and read-only votes, because a delayed duplicate of the prepare would otherwise look like a new
+//! transaction, and could get a different vote.
+//!
 //! Every message and notice waits until the records before it are fsynced. The exceptions claim nothing about
 //! durable state: a coordinator's refusals and reports of heuristic damage, rejections of invalid input, and
 //! the `Overdue` and `InDoubt` reminders.
 //!
-//! # What the application must do
-//! If you run a [`Participant`] in an event loop of your own, these are its application's duties.
-//! [`docs/embed/event-loop.md`] has a program that follows them.
+//! # The notices of a participant
+//! [`docs/embed/event-loop.md`] lists the duties of an application, and has a program that follows them.
 //!
-//! 1. **Answer each [`Prepare`](participant::Notice::Prepare).** Vote yes only once the work can survive a
-//!    crash. After a restart, a prepare may arrive again for work that is already prepared.
-//! 2. **Carry out each *instruction*** (a notice to commit or abort) durably, and then
-//!    [confirm](participant::Request::Done) it. After a crash, the unconfirmed instructions are delivered
-//!    again, so detect duplicates by the [`TxId`]. Alternatively, store the *position* of each instruction (an
-//!    ascending sequence number) together with the result, and pass the last position to recovery.
-//! 3. **After each start, send [`QueryOutcome`](participant::Request::QueryOutcome) for every transaction
-//!    that you find prepared.** By default the participant has no record of a transaction before its vote is
-//!    durable. If it crashed before that, no notice may ever name the transaction, and its locks would stay.
-//! 4. **Undo the prepared work when a request is refused** with
-//!    [`NoVoteWanted`](participant::Refusal::NoVoteWanted) or
-//!    [`AlreadyFinished`](participant::Refusal::AlreadyFinished). The latter is how the query in duty 3
-//!    reports a transaction of which the participant has no record.
-//! 5. **Report `InDoubt`, `WrittenOff` and `HeuristicDamage` to an operator.** Confirm the last of these
-//!    with `Done` once it has been handled. Each restart reports the damage again, until you send
-//!    [`Forget`](participant::Request::Forget).
+//! | [notice](participant::Notice) | meaning | [answer](participant::Request) |
+//! |---|---|---|
+//! | `Prepare` | Make the work durable, so that it can still commit or abort. It arrives at most once. | `Vote` or `Fail` |
+//! | `Commit` | Apply the prepared work. | `Done` |
+//! | `Abort` | Undo whatever is prepared, which may be nothing. | `Done` |
+//! | `InDoubt`, `WrittenOff` | The outcome is overdue, and an operator may have to decide. | none |
+//! | `HeuristicDamage` | An operator's decision was wrong. Each restart reports it again, until `Forget`. | `Done` |
+//! | `Undecided`, `Refused`, `Rejected` | Information for a log. | none |
+//!
+//! `Commit` and `Abort` are called *instructions*. After a crash, the unconfirmed instructions are delivered
+//! again, and each prepare without a durable vote is aborted. An application recognizes a duplicate by its
+//! [`TxId`]. Alternatively, it stores the *position* of each instruction (an ascending sequence number) together
+//! with the result, and passes the last position to recovery.
 //!
 //! # Example: a transfer between two accounts
 //! ```
@@ -164,6 +163,7 @@
 // | `participant/vote.rs` | the first phase | R\*, 2 |
 // | `participant/doubt.rs` | inquiries, and cooperative termination | R\*, 2 |
 // | `participant/outcome.rs` | the second phase; heuristic decisions of operators and their damage | |
+// | `participant/leftover.rs` | work that the application reports after its transaction has aborted | |
 // | `tcc.rs` | try-confirm/cancel (TCC): a layer on both, for businesses that reserve | |
 // | `*/api.rs` | requests, notices and timers | |
 // | `*/recovery.rs` | durable records, and crash recovery from them | |

@@ -5,11 +5,12 @@
 //! instructions by transaction id or, in some worlds, by position (sequence number). In those worlds it
 //! immediately carries out every instruction whose position is higher than the last one.
 
-use quorate::commit::{Outcome, coordinator, participant};
+use quorate::commit::{Outcome, Vote, coordinator, participant};
 use quorate::either::Either;
 use quorate::id::{NodeId, RequestId};
 
-use super::{ApplicationState, CommitSpec, Coordinator, Participant};
+use super::ways_out::is_open;
+use super::{ApplicationState, CommitSpec, Coordinator, Leftover, Participant};
 use quorate_check::spec::RequestOf;
 use quorate_check::world::World;
 
@@ -71,7 +72,18 @@ pub(super) fn participant_requests(
     requests: &mut Vec<Request>,
 ) {
     for (tx, part) in world.history().transactions_of(participant.id()) {
+        if part.leftover == Leftover::Preparing {
+            requests.push(Either::Right(participant::Request::Vote { tx, vote: Vote::Yes }));
+        }
         match part.app {
+            // A release that did not record its prepares may have left this transaction prepared.
+            ApplicationState::Idle if spec.fails && part.vote.is_none() && !is_open(participant, tx) => {
+                requests.push(Either::Right(participant::Request::QueryOutcome { tx }));
+            }
+            // A late vote only leads to another abort, which the other worlds cover.
+            ApplicationState::Preparing
+                if spec.minimal_applications
+                    && participant.phase(tx) != Some(participant::Phase::Preparing) => {}
             ApplicationState::Preparing => {
                 let ready = |vote: &_| participant::Request::Vote { tx, vote: *vote };
                 requests.extend(spec.votes.iter().map(ready).map(Either::Right));
@@ -90,8 +102,7 @@ pub(super) fn participant_requests(
             | ApplicationState::Idle
             | ApplicationState::Ready
             | ApplicationState::Declined
-            | ApplicationState::Done
-            | ApplicationState::Finished => {}
+            | ApplicationState::Done => {}
         }
     }
 }

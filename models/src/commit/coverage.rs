@@ -55,6 +55,9 @@ const VOCABULARY: Vocabulary = Vocabulary {
         (P_RESOLVED, P_ENDED),
         (P_COMMIT, P_ENDED),
         (P_ABORT, P_ENDED),
+        // The application reports work for which no vote is awaited.
+        (P_NEW, P_ABORT),
+        (P_ENDED, P_ABORT),
         // With several transactions, the phase is that of the earliest one.
         (P_ENDED, P_ASKED),
         (P_COMMIT, P_ASKED),

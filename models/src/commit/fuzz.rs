@@ -43,7 +43,6 @@ pub(crate) fn arbitrary_config(u: &mut Unstructured<'_>) -> Drawn<Config> {
     let members = u.int_in_range(2..=4)?;
     let mut config = Config::new(ClusterId(u.int_in_range(0..=1)?), (1..=members).map(NodeId));
     set_small_limits(u, &mut config)?;
-    config.record_prepares = config.numbers_reserved == 3;
     Ok(config)
 }
 

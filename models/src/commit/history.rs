@@ -86,6 +86,19 @@ pub struct ParticipantHistory {
     pub damage_notified: bool,
     /// Whether the coordinator's application was notified of that damage.
     pub damage_notified_at_coordinator: bool,
+    /// Whether the application has work that the participant does not expect.
+    pub leftover: Leftover,
+}
+
+/// Work of an application for which its participant awaits no vote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Leftover {
+    /// There is none.
+    None,
+    /// An abort has overtaken the prepare, which is still running.
+    Preparing,
+    /// The application has reported such work, with a vote or a query. It needs another abort.
+    Reported,
 }
 
 /// An instruction to an application.
@@ -109,7 +122,7 @@ pub enum ApplicationState {
     Ready,
     /// It voted no or read-only. A crash resets it to idle if the node forgets the transaction.
     Declined,
-    /// It has restarted after a crash, may hold prepared work, and has not asked for the outcome yet.
+    /// It has restarted after a crash, and may hold prepared work.
     Recovered,
     /// It has asked for the outcome after a crash.
     Inquiring,
@@ -119,9 +132,6 @@ pub enum ApplicationState {
     HeuristicDamage,
     /// It has confirmed its instruction.
     Done,
-    /// The participant has refused the application's vote or query, so the application has released its work
-    /// without an instruction.
-    Finished,
 }
 
 impl TransactionHistory {
@@ -149,6 +159,7 @@ impl ParticipantHistory {
             heuristic: None,
             damage_notified: false,
             damage_notified_at_coordinator: false,
+            leftover: Leftover::None,
         }
     }
 

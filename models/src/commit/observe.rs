@@ -15,8 +15,10 @@ use super::properties::{
     VALIDITY, VOTE_DURABLE,
 };
 use super::spec::last_participant_entry;
+use super::ways_out::{LEFTOVER_ABORTED, is_open};
 use super::{
-    ApplicationState, CommitSpec, History, Instruction, Message, ParticipantHistory, TransactionHistory,
+    ApplicationState, CommitSpec, History, Instruction, Leftover, Message, ParticipantHistory,
+    TransactionHistory,
 };
 use quorate_check::spec::{Event, Observation, ensure};
 
@@ -26,6 +28,7 @@ type CheckResult = Result<(), &'static str>;
 pub(super) fn observe(spec: &CommitSpec, seen: &CommitObservation<'_>, history: &mut History) -> CheckResult {
     if let Event::Requested(request) = &seen.event {
         on_request(seen, request, history);
+        note_leftover(seen, request, history);
     }
     for output in seen.outputs {
         match output {
@@ -113,6 +116,27 @@ fn on_request(
     }
 }
 
+/// Notes a request with which an application reports work for which its participant awaits no vote.
+fn note_leftover(
+    seen: &CommitObservation<'_>,
+    request: &quorate_check::spec::RequestOf<CommitSpec>,
+    history: &mut History,
+) {
+    use participant::Request;
+
+    let (Either::Right(request), Either::Right(before)) = (request, seen.before) else { return };
+    let (tx, is_expected) = match *request {
+        Request::Vote { tx, vote: Vote::Yes } | Request::Fail { tx } => {
+            (tx, before.phase(tx) == Some(participant::Phase::Preparing))
+        }
+        Request::QueryOutcome { tx } => (tx, is_open(before, tx)),
+        _ => return,
+    };
+    if let Some(part) = history.participant_mut(tx, seen.node).filter(|_| !is_expected) {
+        part.leftover = Leftover::Reported;
+    }
+}
+
 /// Updates the history for a crash. The node loses whatever is not on its disk, but its application keeps the
 /// work that it has prepared.
 fn on_crash(spec: &CommitSpec, seen: &CommitObservation<'_>, history: &mut History) {
@@ -136,6 +160,9 @@ fn on_crash(spec: &CommitSpec, seen: &CommitObservation<'_>, history: &mut Histo
                 ApplicationState::Declined if !written && !part.cannot_vote_yes => ApplicationState::Idle,
                 other => other,
             };
+            if part.leftover == Leftover::Preparing {
+                part.leftover = Leftover::None;
+            }
             if one_phase && !written && !part.cannot_vote_yes {
                 part.vote = None;
             }
@@ -306,14 +333,9 @@ fn on_participant_notice(
         participant::Notice::Prepare { tx, .. } => {
             let Some(part) = history.participant_mut(*tx, seen.node) else { return Ok(()) };
             let new = part.vote.is_none() && !part.cannot_vote_yes && part.instruction.is_none();
-            ensure(
-                new && matches!(
-                    part.app,
-                    ApplicationState::Idle | ApplicationState::Recovered | ApplicationState::Inquiring
-                ),
-                PREPARED_ONCE,
-            )?;
-            ensure(!spec.config.record_prepares || part.app == ApplicationState::Idle, PREPARED_ONCE)?;
+            // Only work that was never recorded can be asked for a second time.
+            let is_unrecorded = std::mem::replace(&mut part.leftover, Leftover::None) == Leftover::Reported;
+            ensure(new && (part.app == ApplicationState::Idle || is_unrecorded), PREPARED_ONCE)?;
             part.app = ApplicationState::Preparing;
         }
         participant::Notice::Commit { tx, position, heuristic, .. } => {
@@ -326,6 +348,10 @@ fn on_participant_notice(
             )?;
         }
         participant::Notice::Abort { tx, position, heuristic } => {
+            let part = history.participant_mut(*tx, seen.node);
+            if let Some(part) = part.filter(|part| spec.fails && part.app == ApplicationState::Preparing) {
+                part.leftover = Leftover::Preparing;
+            }
             on_instruction(
                 seen,
                 *tx,
@@ -363,35 +389,25 @@ fn on_participant_notice(
     Ok(())
 }
 
-/// Handles a refused vote or query. Some refusals make the application release its prepared work, which
-/// amounts to an abort, so we check them like any other outcome.
+/// Checks that an abort with a new position is durable at the refusal of a request that has reported work.
 fn on_refusal(
     seen: &CommitObservation<'_>,
     tx: TxId,
     reason: participant::Refusal,
     history: &mut History,
 ) -> CheckResult {
-    let Some(transaction) = history.transaction_mut(tx) else { return Ok(()) };
-    let Some(part) = transaction.participants.iter_mut().find(|part| part.node == seen.node) else {
-        return Ok(());
-    };
-    let lets_go = match reason {
-        participant::Refusal::NoVoteWanted => {
-            matches!(part.app, ApplicationState::Ready | ApplicationState::Declined)
-        }
-        participant::Refusal::AlreadyFinished => part.app == ApplicationState::Inquiring,
-        _ => false,
-    };
-    if !lets_go {
-        return Ok(());
-    }
-    part.app = ApplicationState::Finished;
-    part.cannot_vote_yes = true;
-    // An application that was told to commit must not be told the opposite, unless it was an operator's decision and
-    // the damage was reported.
-    let done = part.instruction.is_some_and(|told| told.outcome == Outcome::Commit) && !part.damage_notified;
-    ensure(!done, ONE_INSTRUCTION)?;
-    check_outcome(transaction, Outcome::Abort)
+    use participant::Refusal::{AlreadyFinished, NoVoteWanted};
+
+    let Some(part) = history.participant_mut(tx, seen.node) else { return Ok(()) };
+    let is_new = |position| part.instruction.is_none_or(|earlier| earlier.position < position);
+    // A crash may come between the refusal and the abort, which the restart then delivers from its record.
+    let is_recorded = has_participant_entry(
+        seen,
+        tx,
+        |entry| matches!(*entry, participant::Entry::Decided { outcome: Outcome::Abort, position, .. } if is_new(position)),
+    );
+    let needs_abort = part.leftover == Leftover::Reported && matches!(reason, NoVoteWanted | AlreadyFinished);
+    ensure(!needs_abort || is_recorded, LEFTOVER_ABORTED)
 }
 
 /// Checks a `Commit` or `Abort` notice to a participant's application, and records it.
@@ -432,10 +448,10 @@ fn on_instruction(
     // A restart must not repeat such an instruction. Other events may, because the participant answers a
     // query even if the application has carried out the instruction in the meantime.
     ensure(!(done && matches!(seen.event, Event::Started)), ONE_INSTRUCTION)?;
-    match part.instruction {
-        Some(before) => ensure(before == told, ONE_INSTRUCTION)?,
-        None => ensure(last.is_none_or(|last| last < told.position), ONE_INSTRUCTION)?,
-    }
+    let aborts_leftover = part.leftover == Leftover::Reported && told.outcome == Outcome::Abort;
+    let may_be_new = part.instruction.is_none_or(|before| aborts_leftover && before.outcome == told.outcome);
+    let is_new = may_be_new && last.is_none_or(|last| last < told.position);
+    ensure(is_new || part.instruction == Some(told), ONE_INSTRUCTION)?;
     part.instruction = Some(told);
     match part.heuristic {
         Some(taken) => ensure(taken == told.outcome, ONE_INSTRUCTION),

@@ -43,7 +43,8 @@ pub const REMEMBERED: &str = "no needed outcome is forgotten while a participant
 pub const ANSWERS_ARE_TRUE: &str = "no wrong outcome is sent to an in-doubt participant";
 /// However often a commit or abort instruction is redelivered, it has the same outcome and the same position
 /// (sequence number). Later instructions have higher positions. A restart does not redeliver an instruction
-/// whose confirmation is durable, or whose position the application passed to recovery.
+/// whose confirmation is durable, or whose position the application passed to recovery. Only the abort of work
+/// that the application has reported late is a second instruction for its transaction.
 pub const ONE_INSTRUCTION: &str = "an application receives one outcome per transaction, at one position";
 /// No application is asked to prepare a transaction that it has voted on, or that was reported as finished.
 pub const PREPARED_ONCE: &str = "a voted or finished transaction is never prepared again";

@@ -326,8 +326,7 @@ impl Spec for ResourcesSpec {
     }
 
     fn recover(&self, _: NodeId, disk: &ImageOf<Self>, _: u64) -> Result<Self::Machine, RecoverError> {
-        let mut config = Config::new(ClusterId(1), self.slots().map(Slot::node).chain([ME]));
-        config.record_prepares = true;
+        let config = Config::new(ClusterId(1), self.slots().map(Slot::node).chain([ME]));
         Host::recover(ME, &Arc::new(config), Catalog::load(disk, STORE)?, self.slots(), disk).map(Staged::new)
     }
 

@@ -188,15 +188,8 @@ impl Simulated for CommitSpec {
 
     /// No transaction is open, applications hold no locks, and a new transaction has committed.
     fn is_settled(&self, world: &World<Self>) -> bool {
-        let free = |app| {
-            matches!(
-                app,
-                ApplicationState::Idle
-                    | ApplicationState::Declined
-                    | ApplicationState::Done
-                    | ApplicationState::Finished
-            )
-        };
+        let free =
+            |app| matches!(app, ApplicationState::Idle | ApplicationState::Declined | ApplicationState::Done);
         let mut parts = world.history().transactions.iter().flat_map(|transaction| &transaction.participants);
         world.machines().all(is_idle) && parts.all(|part| free(part.app)) && has_committed_probe(world)
     }

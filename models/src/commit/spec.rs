@@ -70,7 +70,8 @@ pub struct CommitSpec {
     /// application then also queries each transaction that the coordinator forgets.
     #[serde(default)]
     pub writes_off: bool,
-    /// Whether applications may fail to prepare.
+    /// Whether applications may fail to prepare, finish a prepare after its abort, or find prepared work of
+    /// which their participant has no record.
     #[serde(default)]
     pub fails: bool,
     /// The states that the world must reach.

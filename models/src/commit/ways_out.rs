@@ -1,5 +1,5 @@
 //! The properties of write-offs (an operator declares a participant lost for good) and of
-//! `Config::record_prepares`. Also generates the operator's write-off requests.
+//! recorded prepares. Also generates the operator's write-off requests.
 
 use quorate::commit::{TxId, coordinator, participant};
 use quorate::durable::IDENTITY;
@@ -9,7 +9,7 @@ use quorate::ledger::Output;
 
 use super::history::WriteOffHistory;
 use super::observe::check_outcome;
-use super::{ApplicationState, CommitSpec, Coordinator, History, Message};
+use super::{ApplicationState, CommitSpec, Coordinator, History, Leftover, Message, Participant};
 use quorate_check::spec::{Event, Observation, Property, RequestOf, ensure};
 use quorate_check::world::World;
 
@@ -21,9 +21,11 @@ pub const WRITE_OFF_DURABLE: &str = "a write-off is durable before it is announc
 pub const REPORTED: &str = "a write-off reports each affected transaction";
 /// After a write-off, no transaction at the coordinator waits for that participant any more.
 pub const RELEASED: &str = "no transaction waits for a participant that is written off";
-/// With `record_prepares`, the participant never loses track of a transaction for which its application may
+/// The participant never loses track of a transaction for which its application may
 /// hold prepared work, even across a crash. So the application is told the outcome without having to ask.
 pub const INSTRUCTED: &str = "a recorded prepare ends with a vote or an abort";
+/// An application that reports work for which no vote is awaited is told to abort it, at a new position.
+pub const LEFTOVER_ABORTED: &str = "a refused vote is followed by an abort";
 
 /// The request id of the write-off. No transaction has it.
 const WRITE_OFF: RequestId = RequestId(u64::MAX - 1);
@@ -47,11 +49,12 @@ pub(super) fn properties(spec: &CommitSpec) -> Vec<Property<CommitSpec>> {
             world.network().iter().any(|envelope| matches!(envelope.message, Message::WrittenOff { .. }))
         }));
     }
-    if spec.config.record_prepares {
-        all.push(
-            Property::observed(INSTRUCTED).with_premise(|seen, _| matches!(seen.event, Event::Recovered)),
-        );
-    }
+    all.push(Property::observed(INSTRUCTED).with_premise(|seen, _| matches!(seen.event, Event::Recovered)));
+    all.push(Property::observed(LEFTOVER_ABORTED).with_premise(|seen, _| {
+        let is_refusal =
+            |output: &_| matches!(output, Output::Notify(Notice::Right(participant::Notice::Refused { .. })));
+        seen.outputs.iter().any(is_refusal)
+    }));
     all
 }
 
@@ -89,19 +92,24 @@ pub(super) fn observe(
         (Either::Left(before), Either::Left(after)) if spec.writes_off => {
             observe_coordinator(seen, before, after, history)
         }
-        (_, Either::Right(after)) if spec.config.record_prepares && !matches!(seen.event, Event::Crashed) => {
+        (_, Either::Right(after)) if !matches!(seen.event, Event::Crashed) => {
             use ApplicationState::{Inquiring, Preparing, Ready, Recovered};
-            use participant::Phase;
             let mut holding = history.transactions_of(seen.node).filter(|(_, part)| {
-                part.instruction.is_none() && matches!(part.app, Preparing | Ready | Recovered | Inquiring)
+                // A crash may lose the query about work that was never recorded. The application then asks again.
+                let asks_again = (part.app, part.leftover) == (Recovered, Leftover::Reported);
+                let holds = matches!(part.app, Preparing | Ready | Recovered | Inquiring);
+                holds && part.instruction.is_none() && !asks_again
             });
-            let is_open = |tx| {
-                matches!(after.phase(tx), Some(Phase::Preparing | Phase::InDoubt { .. } | Phase::Decided(_)))
-            };
-            ensure(holding.all(|(tx, _)| is_open(tx)), INSTRUCTED)
+            ensure(holding.all(|(tx, _)| is_open(after, tx)), INSTRUCTED)
         }
         _ => Ok(()),
     }
+}
+
+/// Whether the participant has yet to get a vote or a confirmation for `tx` from its application.
+pub(super) fn is_open(participant: &Participant, tx: TxId) -> bool {
+    use participant::Phase;
+    matches!(participant.phase(tx), Some(Phase::Preparing | Phase::InDoubt { .. } | Phase::Decided(_)))
 }
 
 fn observe_coordinator(

@@ -60,7 +60,7 @@ pub fn protocol() -> Protocol {
             "the same for a single participant, in one phase and in two",
             write_off_alone,
         )
-        .world("recorded", "prepares that are recorded, fail, or are interrupted by a crash", recorded)
+        .world("recorded", "prepares that fail, finish late, or are interrupted by a crash", recorded)
         .world("in-order", "participants that prepare one after the other, presumed commit", in_order)
         .standard("overtaken", "later transactions that finish while one waits for its turn", overtaken)
         .world("new-disk", new_disk::VARIES, new_disk::setup::<new_disk::TwoPhase>)
@@ -182,11 +182,11 @@ fn write_off_alone(level: Level) -> Setup {
     (spec.with_transaction(PresumedNothing), limits)
 }
 
-/// Turns on `record_prepares`. Checks that an application whose prepare fails, or is interrupted by a crash,
-/// is told to abort.
+/// Checks that an application is told to abort if its prepare fails, is interrupted by a crash, finishes after
+/// the first abort, or was never recorded.
 fn recorded(level: Level) -> Setup {
     let spec = CommitSpec::new(by_level(level, 1, 2, 2)).with_transaction(PresumedAbort);
-    let spec = spec.configured(|config| (config.record_prepares, config.journal_slack) = (true, 1));
+    let spec = spec.configured(|config| config.journal_slack = 1);
     let limits = Limits::faults(2, by_level(level, 2, 1, 2), by_level(level, 1, 0, 1));
     (CommitSpec { fails: true, expect: ENDS, ..spec }, limits)
 }

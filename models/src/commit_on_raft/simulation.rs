@@ -56,7 +56,6 @@ impl CommitOnRaftSpec {
                     (Delay::exactly(patience), Delay::exactly(patience / 2));
                 commit.resend_interval = Delay::between(patience / 4, patience / 2);
                 commit.numbers_reserved = reserved;
-                commit.record_prepares = window == 2;
                 (commit.max_tombstones, commit.journal_slack) = (to_usize(tombstones), to_usize(slack));
             },
         )

@@ -37,6 +37,9 @@ pub const ONE_VOTE: &str = "a resource manager never changes its vote, across cr
 /// No acceptor forgets a committed transaction while a resource manager is still in doubt about it. That
 /// resource manager would otherwise be told that the transaction aborted.
 pub const COMMITS_REMEMBERED: &str = "no commit is forgotten while a resource manager is in doubt";
+/// An application is asked to prepare only once its resource manager's disk has the transaction, so a crash
+/// cannot leave its work without an instruction.
+pub const PREPARE_RECORDED: &str = "a prepare is durable before the application receives it";
 /// Each machine's own invariants hold.
 pub const INVARIANTS: &str = "a node's own invariants";
 /// No correct node rejects a message of another correct node, except as too late.
@@ -57,6 +60,7 @@ pub(super) fn all(spec: &PaxosCommitSpec) -> Vec<Property<PaxosCommitSpec>> {
         Property::<PaxosCommitSpec>::observed(PROMISES_SURVIVE).with_premise(|seen, history| {
             matches!(seen.event, Event::Recovered) && !history.transactions.is_empty()
         }),
+        Property::observed(PREPARE_RECORDED).with_premise(|seen, _| prepares(seen).next().is_some()),
         Property::observed(INVARIANTS).with_premise(|_, _| true),
         Property::sometimes("it commits", |world| has_outcome(world, Outcome::Commit)),
     ];
@@ -93,6 +97,7 @@ pub(super) fn observe(
             _ => {}
         }
     }
+    ensure(prepares(seen).all(|tx| last_participant_entry(seen.node_after, tx).is_some()), PREPARE_RECORDED)?;
     if matches!(seen.event, Event::Crashed) {
         return Ok(());
     }
@@ -352,6 +357,14 @@ fn repeats_vote(seen: &PaxosObservation<'_>, history: &History) -> bool {
 fn outcomes<'a>(seen: &'a PaxosObservation<'_>) -> impl Iterator<Item = (TxId, Outcome)> + 'a {
     seen.outputs.iter().filter_map(|output| match output {
         Output::Notify(notice) => outcome_of(notice),
+        _ => None,
+    })
+}
+
+/// The transactions that the application is asked to prepare in this event.
+fn prepares<'a>(seen: &'a PaxosObservation<'_>) -> impl Iterator<Item = TxId> + 'a {
+    seen.outputs.iter().filter_map(|output| match output {
+        Output::Notify(Notice::Left(Notice::Left(participant::Notice::Prepare { tx, .. }))) => Some(*tx),
         _ => None,
     })
 }

@@ -1,6 +1,6 @@
 //! The state of the services' applications and the decisions so far, which the properties check.
 
-use quorate::commit::participant::{Phase, Refusal};
+use quorate::commit::participant::Phase;
 use quorate::commit::tcc::service::{Notice, Request};
 use quorate::commit::{Outcome, TxId};
 use quorate::id::NodeId;
@@ -48,6 +48,9 @@ pub struct Branch {
     pub damaged: bool,
     /// Whether the application has asked, since its last restart, about a reservation that it may have made.
     pub has_inquired: bool,
+    /// Whether the application has reported a reservation after the service had cancelled it, and so may be
+    /// told to cancel again.
+    pub has_reported_late: bool,
 }
 
 /// The state of a reservation, which survives crashes.
@@ -120,12 +123,6 @@ impl History {
                 let decided = self.transaction_mut(tx).and_then(|transaction| transaction.decided);
                 let Some(branch) = self.branch_mut(service, tx) else { return Ok(()) };
                 branch.on_instruction(Outcome::Abort, decided, expired)
-            }
-            Notice::Refused { tx, reason: Refusal::NoVoteWanted | Refusal::AlreadyFinished } => {
-                if let Some(branch) = self.branch_mut(service, tx) {
-                    branch.release();
-                }
-                Ok(())
             }
             Notice::HeuristicDamage { tx, .. } => {
                 if let Some(branch) = self.branch_mut(service, tx) {
@@ -212,7 +209,9 @@ impl Branch {
         decided: Option<Outcome>,
         lapsed: bool,
     ) -> Result<(), &'static str> {
-        if matches!(self.instruction, Instruction::Pending(_) | Instruction::Done(_)) {
+        if matches!(self.instruction, Instruction::Pending(_) | Instruction::Done(_))
+            && !(outcome == Outcome::Abort && self.has_reported_late)
+        {
             return Err(NO_REPEATED_INSTRUCTION);
         }
         match (outcome, self.reservation) {

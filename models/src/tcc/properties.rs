@@ -22,6 +22,7 @@ pub const ALL_TRIED: &str = "nothing is confirmed before all have reserved";
 /// An application is instructed to confirm only a reservation that it holds.
 pub const RESERVED_ONLY: &str = "only reservations that exist are confirmed";
 /// Between two restarts, a duplicate message does not make the application reserve, confirm or cancel again.
+/// Only the application itself causes another cancel, by reporting a reservation after the first.
 pub const NO_REPEATED_INSTRUCTION: &str = "no instruction is repeated between crashes";
 /// A service that has finished a transaction ignores a delayed try.
 pub const NEVER_RESERVED_AGAIN: &str = "a finished transaction is never reserved again";
@@ -250,6 +251,12 @@ fn on_request(seen: &TccObservation<'_>, request: &RequestOfSite, history: &mut 
         }
         (Either::Right(request), Either::Right(before), Either::Right(after)) => {
             history.on_request(seen.node, request, before == after);
+            if let service::Request::Reserved { tx } | service::Request::QueryOutcome { tx } = *request
+                && before.phase(tx) != Some(service::Phase::Preparing)
+                && let Some(branch) = history.branch_mut(seen.node, tx)
+            {
+                branch.has_reported_late = true;
+            }
         }
         _ => {}
     }
@@ -319,7 +326,9 @@ fn check_finished_branch(decided: Option<Outcome>, branch: &Branch) -> Result<()
         None => false,
     };
     let otherwise = decided == Some(Outcome::Commit) && branch.reservation == Reservation::Released;
-    match carried_out && branch.finished && !matches!(branch.instruction, Instruction::Pending(_)) {
+    // The coordinator does not wait for the further cancel that follows a late report.
+    let is_pending = matches!(branch.instruction, Instruction::Pending(_)) && !branch.has_reported_late;
+    match carried_out && branch.finished && !is_pending {
         true => Ok(()),
         false if otherwise => Err(DAMAGE),
         false => Err(ENDS),

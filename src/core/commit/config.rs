@@ -59,12 +59,11 @@ pub struct Config {
     /// The journal is compacted so that it holds at most about five times the entries that are still needed,
     /// plus this many.
     pub journal_slack: usize,
-    /// Whether a participant persists each prepare before it notifies its application, which costs one more sync. The
-    /// application is then asked at most once for each transaction. If a crash comes before the vote, it gets
-    /// [`Abort`](super::participant::Notice::Abort), also for work that it has done only in part. Off by default; TCC
-    /// always does this.
-    #[cfg_attr(feature = "serde", serde(default))]
-    pub record_prepares: bool,
+    /// Whether a participant runs in a `hosted::Host`, whose scan reports and aborts leftover work itself (see
+    /// `participant/leftover.rs`).
+    #[cfg_attr(feature = "serde", serde(skip))]
+    #[cfg_attr(feature = "arbitrary", arbitrary(default))]
+    pub(crate) is_hosted: bool,
     /// The size limit of one durable record. A coordinator on Raft sets it, because there each record must fit
     /// in a Raft command.
     #[cfg_attr(feature = "serde", serde(skip))]
@@ -94,7 +93,7 @@ impl Config {
             max_tombstones: 1024,
             numbers_reserved: 1024,
             journal_slack: 256,
-            record_prepares: false,
+            is_hosted: false,
             max_record_bytes: None,
         }
     }

@@ -4,6 +4,7 @@
 mod api;
 mod doubt;
 mod invariants;
+mod leftover;
 mod outcome;
 #[cfg(feature = "check")]
 mod permute;
@@ -135,9 +136,13 @@ impl<W: Payload> Participant<W> {
             Request::Forget { tx } => self.forget(tx, cx),
         };
         if let Err((tx, reason)) = refusal {
-            // Unlike the coordinator's refusals, this one must wait for the fsync. `query_outcome` may have
-            // just written an abort tombstone, and the refusal tells the application to undo its work.
+            let abort = if request.reports_work() { self.record_leftover(tx, cx) } else { None };
+            // Unlike the coordinator's refusals, this one must wait for the fsync, because it can reveal an
+            // abort that is not durable yet.
             cx.notify(Notice::Refused { tx, reason });
+            if let Some(position) = abort {
+                cx.notify(Notice::Abort { tx, position, heuristic: false });
+            }
         }
     }
 }

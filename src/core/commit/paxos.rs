@@ -55,7 +55,8 @@
 //! # What is durable before it is sent
 //! | role | before | what |
 //! |---|---|---|
-//! | resource manager | it sends any vote | the vote |
+//! | resource manager | it asks its application to prepare | the prepare |
+//! | | it sends any vote | the vote |
 //! | | it acknowledges a commit | the outcome |
 //! | acceptor | it promises or reports | what it has promised and accepted, in all instances |
 //! | leader | it names a transaction or begins a ballot | the reservation of that number, so that it is never reused |

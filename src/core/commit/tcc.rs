@@ -73,9 +73,8 @@
 //! # What an application must do
 //! A service's application must identify transactions by their [id](crate::commit::TxId), and carry out a
 //! duplicate instruction only once. Its cancel must cope with a try that has reserved only a part, or
-//! nothing. A try that is still running when its cancel completes can leave a reservation behind. So the
-//! application must release the reservation when [`Reserved`](service::Request::Reserved) is refused, and
-//! after a crash it must [ask](service::Request::QueryOutcome) about every reservation that it finds.
+//! nothing. It must report a cancel as done only once the try has returned: a reservation that is made later is
+//! cancelled again when it is [reported](service::Request::Reserved), but stays if a crash prevents that report.
 //!
 //! # A flight and a hotel
 //! ```

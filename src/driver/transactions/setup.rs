@@ -69,7 +69,7 @@ const PRINT_INTERVAL: Duration = Duration::from_secs(1);
 /// [`Resource::max_prepared`] bound a sudden batch. The limit can also apply without an overload, if all prepares
 /// of a busy resource become slower than four fifths of `vote_timeout`. Raise that timeout if that is normal.
 pub struct Setup<W> {
-    /// The timeouts and limits. The start adds the members, and turns `record_prepares` on. Failed calls are repeated
+    /// The timeouts and limits. The start adds the members. Failed calls are repeated
     /// after `resend_interval`.
     pub config: Config,
     /// The runtime and the network. `limits.requests` does not apply: `config.max_transactions` limits the requests.
@@ -430,7 +430,6 @@ impl<W: Work> Setup<W> {
         let mut config = self.config.clone();
         config.cluster = cluster;
         config.members = members.into_iter().collect();
-        config.record_prepares = true;
         config
     }
 

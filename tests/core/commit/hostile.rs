@@ -116,7 +116,7 @@ fn invalid_requests_of_the_application_are_refused() {
         assert_eq!(bench.take_notices(n(2)).last(), Some(&told));
     };
     let ready = Request::Vote { tx: tx(1), vote: Vote::Yes };
-    refused(&mut bench, ready, Refusal::NoVoteWanted);
+    refused(&mut bench, Request::Vote { tx: tx(1), vote: Vote::No }, Refusal::NoVoteWanted);
     refused(&mut bench, Request::Done { tx: tx(1) }, Refusal::NotDecided);
     assert_eq!(bench.begin(Mode::PresumedAbort), Ok(tx(1)));
     bench.deliver_round();

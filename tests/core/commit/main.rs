@@ -14,6 +14,7 @@ mod duplicates;
 mod hostile;
 mod in_doubt;
 mod in_order;
+mod leftovers;
 mod new_disk;
 mod operator;
 mod overload;

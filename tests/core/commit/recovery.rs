@@ -107,9 +107,7 @@ fn prepared_work_without_a_vote_is_undone() {
     let prepares: Vec<_> = bench.network.iter().filter(|(_, to, _)| *to == n(2)).cloned().collect();
     bench.deliver_all();
     bench.restart(n(2));
-    bench.ask(n(2), Request::QueryOutcome { tx: tx(1) });
-    let over = Right(Notice::Refused { tx: tx(1), reason: participant::Refusal::AlreadyFinished });
-    bench.expect_notice(n(2), |it| *it == over);
+    assert_eq!(bench.outcomes_at(n(2)), [(tx(1), Outcome::Abort)]);
     bench.votes(n(2), quorate::commit::Vote::Yes);
     for (from, to, message) in prepares {
         bench.deliver_to(to, from, message);

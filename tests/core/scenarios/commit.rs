@@ -164,6 +164,7 @@ fn written_by_coordinator(entry: &coordinator::Entry) -> String {
 
 fn written_by_participant(entry: &participant::Entry<()>) -> String {
     match entry {
+        participant::Entry::Preparing { tx, .. } => format!("{} is preparing", name(*tx)),
         participant::Entry::Prepared { tx, .. } => format!("{} is prepared", name(*tx)),
         participant::Entry::Decided { tx, outcome, .. } => format!("{} is decided: {outcome}", name(*tx)),
         participant::Entry::Finished { tx, outcome, .. } => {

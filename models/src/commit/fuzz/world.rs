@@ -35,7 +35,6 @@ fn arbitrary_world(u: &mut Unstructured<'_>) -> Drawn<CommitSpec> {
     (spec.minimal_applications, spec.late_messages) = (on(3), on(4));
     (spec.writes_off, spec.fails) = (on(1) && on(6), on(5));
     Ok(spec.configured(|config| {
-        config.record_prepares = on(5) && on(7);
         config.max_tombstones = if on(5) { 1 } else { 64 };
         config.journal_slack = if on(6) { 1 } else { 64 };
         config.numbers_reserved = if on(7) { 3 } else { 1 };

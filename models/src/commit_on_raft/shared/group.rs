@@ -169,8 +169,7 @@ pub(super) fn hosted_config(spec: &SharedSpec, me: NodeId) -> HostedConfig {
     let mut shared = Vec::from(RESOURCES.map(String::from));
     let nodes = BTreeMap::from_iter(shared.pop_if(|_| spec.is_served).map(|name| (name, SERVED)));
     let mode = if spec.is_served { Mode::PresumedCommit } else { Mode::PresumedAbort };
-    let mut config = commit::Config::new(ClusterId(1), nodes.values().copied().chain([COORDINATOR]));
-    config.record_prepares = true;
+    let config = commit::Config::new(ClusterId(1), nodes.values().copied().chain([COORDINATOR]));
     // Each tick scans. Time passes only by an incident.
     let timeout = Duration::from_secs(1);
     HostedConfig {

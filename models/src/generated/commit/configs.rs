@@ -50,10 +50,9 @@ fn start_in_two_phases(dice: &mut Dice) {
 
 fn start_in_paxos(dice: &mut Dice) {
     let config = paxos::Config::new(ClusterId(7), LEADERS, ACCEPTORS, MANAGERS);
-    let flaws: [Flaw<paxos::Config>; 9] = [
+    let flaws: [Flaw<paxos::Config>; 8] = [
         |it| it.commit.cluster = ClusterId(8),
         |it| it.commit.numbers_reserved = 0,
-        |it| it.commit.record_prepares = true,
         |it| it.acceptors[1] = it.acceptors[0],
         |it| it.acceptors.reverse(),
         |it| it.leaders.push(it.leaders[0]),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate::commit::participant::{Notice, Refusal, Request};
+use quorate::commit::participant::{Notice, Request};
 use quorate::commit::{Config, Outcome, Rejection, TxId, Vote};
 use quorate::id::NodeId;
 use quorate::testing::{Application, Cluster, Testable};
@@ -42,6 +42,7 @@ pub(super) fn misuse<M: Testable>(
     let Some((tx, request)) = cluster.application.invalid_request(node, dice) else { return };
     record(&request);
     cluster.application.refused = None;
+    cluster.application.note_report(node, request);
     cluster.request(node, wrap(request));
     let is_refused = cluster.application.refused == Some(tx);
     assert!(is_refused || !cluster.node(node).is_up(), "{node} refuses {request:?}");
@@ -79,7 +80,11 @@ pub(super) struct Databases {
     pub(super) outcomes: BTreeMap<TxId, Outcome>,
     /// The last position that each database has carried out.
     pub(super) positions: BTreeMap<NodeId, u64>,
-    pub(super) records_prepares: bool,
+    /// Whether the databases ask about their prepared branches after a restart, which they need not do.
+    pub(super) asks_after_crash: bool,
+    /// For each branch, how many requests have reported work that it may no longer have. Each can bring one
+    /// more abort.
+    pub(super) reports: BTreeMap<(NodeId, TxId), usize>,
     /// The database whose confirmations, and a third of whose votes, go to `delayed`.
     pub(super) slow: Option<NodeId>,
     pub(super) delayed: Vec<(NodeId, Request)>,
@@ -177,29 +182,38 @@ impl Databases {
                 self.find(node, tx)?.knows_damage = true;
                 Request::Done { tx }
             }
-            Notice::Refused { tx, reason: Refusal::NoVoteWanted | Refusal::AlreadyFinished } => {
-                self.find(node, tx)?.holds_locks = false;
-                return None;
-            }
             Notice::Rejected { reason, .. } if reason != Rejection::TooLate => panic!("{node}: {notice:?}"),
             _ => return None,
         };
         record(&reply);
         let is_prompt = matches!(notice, Notice::Prepare { work, .. } if work % 3 > 0);
         if self.slow == Some(node) && !is_prompt {
+            self.note_report(node, reply);
             self.delayed.push((node, reply));
             return None;
         }
+        // Behind a slow disk, the participant may have aborted before this vote.
+        self.note_report(node, reply);
         Some(reply)
     }
 
     /// The votes of the database are lost, and it asks about its prepared branches.
     pub(super) fn on_restart(&mut self, node: NodeId) -> Vec<Request> {
         self.delayed.retain(|(other, reply)| *other != node || matches!(reply, Request::Done { .. }));
-        // With recorded prepares, each branch gets its instruction without a question.
         let found =
-            self.branches.iter().filter(|it| it.node == node && it.holds_locks && !self.records_prepares);
-        found.map(|it| Request::QueryOutcome { tx: it.tx.unwrap() }).inspect(record).collect()
+            self.branches.iter().filter(|it| it.node == node && it.holds_locks && self.asks_after_crash);
+        let queries: Vec<_> =
+            found.map(|it| Request::QueryOutcome { tx: it.tx.unwrap() }).inspect(record).collect();
+        queries.iter().for_each(|query| self.note_report(node, *query));
+        queries
+    }
+
+    fn note_report(&mut self, node: NodeId, request: Request) {
+        if let Request::Vote { tx, vote: Vote::Yes } | Request::Fail { tx } | Request::QueryOutcome { tx } =
+            request
+        {
+            *self.reports.entry((node, tx)).or_default() += 1;
+        }
     }
 
     pub(super) fn learn(&mut self, tx: TxId, outcome: Outcome) {
@@ -249,7 +263,7 @@ impl Databases {
         assert!(self.branches.iter().all(|it| it.tx != Some(tx) || it.first == first), "{tx} is reused");
         let branch = &mut self.branches[work];
         assert_eq!((branch.node, branch.ended), (node, None), "{branch:?}");
-        assert!(branch.tx.is_none() || !self.records_prepares, "a second prepare: {branch:?}");
+        assert!(branch.tx.is_none(), "a second prepare: {branch:?}");
         branch.tx = Some(tx);
         branch.holds_locks = matches!(branch.vote, None | Some(Vote::Yes));
         branch.vote.map_or(Request::Fail { tx }, |vote| Request::Vote { tx, vote })
@@ -258,7 +272,16 @@ impl Databases {
     fn end(&mut self, node: NodeId, tx: TxId, outcome: Outcome, position: u64) -> Request {
         let last = self.positions.get(&node).copied().unwrap_or(0);
         self.positions.insert(node, last.max(position));
-        // A crash may have lost the notice of a recorded prepare.
+        // A further abort for a branch that has ended finds nothing to undo, and says nothing about the outcome.
+        let has_ended = |it: &mut Branch| it.ended.is_some_and(|(_, at)| at != position);
+        if outcome == Outcome::Abort && self.find(node, tx).is_some_and(has_ended) {
+            let reports = self.reports.entry((node, tx)).or_default();
+            if position > last {
+                *reports = reports.checked_sub(1).expect("a second abort needs a report of work");
+            }
+            return Request::Done { tx };
+        }
+        // A crash may have lost the notice of a prepare.
         if let Some(branch) = self.find(node, tx) {
             match branch.ended.replace((outcome, position)) {
                 Some(earlier) => assert_eq!(earlier, (outcome, position), "{branch:?}"),

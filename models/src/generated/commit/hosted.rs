@@ -28,7 +28,6 @@ const RECEIPTS: LogId = LogId(15);
 fn setup(served: &[(&str, NodeId)], dice: &mut Dice) -> Setup {
     let vote_timeout = TICK * dice.pick(&[3, 5, 10]);
     let mut config = Config::new(ClusterId(7), served.iter().map(|(_, node)| *node).chain([COORDINATOR]));
-    config.record_prepares = true;
     config.vote_timeout = Delay::exactly(vote_timeout);
     config.prepare_timeout = Delay::exactly(TICK * dice.pick(&[4, 30]));
     config.resend_interval = Delay::exactly(TICK * dice.pick(&[1, 2]));

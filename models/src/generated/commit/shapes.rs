@@ -116,8 +116,7 @@ fn run_changes(run: &mut Run) {
 }
 
 fn start(disk: DiskOf<Served>, dice: &mut Dice) -> Result<Process<Served>, ShapeError> {
-    let mut config = Config::new(ClusterId(7), [ME, COORDINATOR]);
-    config.record_prepares = true;
+    let config = Config::new(ClusterId(7), [ME, COORDINATOR]);
     let catalog = Catalog::load(&disk, 1)?;
     let mut host = Served::recover(ME, &Arc::new(config), catalog, [].into_iter(), &disk)?;
     host.track_shapes(&disk)?;

@@ -73,10 +73,9 @@ struct Nodes {
 
 impl Nodes {
     fn new(dice: &mut Dice) -> Self {
-        let databases = Databases { records_prepares: dice.one_in(2), ..Databases::default() };
+        let databases = Databases { asks_after_crash: dice.one_in(2), ..Databases::default() };
         let mut cluster = Cluster::with_application(Random::Seeded(dice.roll(0..=1 << 30)), databases);
         let mut config = Config::new(ClusterId(7), COORDINATORS.into_iter().chain(PARTICIPANTS));
-        config.record_prepares = cluster.application.records_prepares;
         for me in config.members.clone() {
             vary(&mut config, dice);
             let member = Member { me, config: Arc::new(config.clone()) };

@@ -287,8 +287,8 @@ impl<W: Work> Dispatcher<W> {
             Notice::InDoubt { tx } => out.push(Action::Report(Event::InDoubt { tx })),
             Notice::WrittenOff { tx } => out.push(Action::Report(Event::WrittenOff { tx })),
             Notice::Rejected { from, reason } => out.push(Action::Report(Event::Rejected { from, reason })),
-            // Nothing to do. If a vote is refused, the participant also tells us to abort, earlier or later.
-            // The remaining refusals answer duplicate requests.
+            // Nothing to do. If a vote is refused, the participant has already told us to abort, and the
+            // worker runs that call after the prepare. The remaining refusals answer duplicate requests.
             Notice::Undecided { .. } | Notice::Refused { .. } => {}
         }
         self.begin_calls(slot, out);

@@ -162,6 +162,7 @@ impl<W: Work, M: Main<W>> Host<W, M> {
         slots: impl Iterator<Item = Slot>,
         store: &dyn DurableState<Cell<M>, Entry<W, M>>,
     ) -> Result<Self, RecoverError> {
+        let config = &Arc::new(Config { is_hosted: true, ..Config::clone(config) });
         let member = |me| Member { me, config: Arc::clone(config) };
         let part = Part { store, slot: Slot::MAIN, cell: Stored::into_main, entry: Stored::into_main };
         let main = M::recover(member(me), &part, 0)?;

@@ -27,7 +27,9 @@ pub enum Request {
     /// Answers [`Notice::Prepare`]. A yes promises that the application can commit and can abort, even after a crash.
     /// Before a no or a read-only vote, the application has released everything.
     ///
-    /// [`Notice::Refused`] if the vote is no longer wanted.
+    /// [`Notice::Refused`] if the vote is no longer wanted. If the transaction has aborted meanwhile, a yes is
+    /// then also answered by another [`Notice::Abort`]. Vote only once: the participant cannot tell a late vote
+    /// from a duplicate for a transaction that it has [forgotten](super::Phase::Forgotten), and answers both so.
     Vote {
         /// The transaction.
         tx: TxId,
@@ -36,6 +38,9 @@ pub enum Request {
     },
     /// Confirms that the application has durably carried out [`Notice::Commit`] or [`Notice::Abort`], or that
     /// [`Notice::HeuristicDamage`] was handled.
+    ///
+    /// Confirm an abort only once the prepare of its transaction has returned or was cancelled. Work that becomes
+    /// durable later would stay prepared if the process crashed before its vote.
     ///
     /// [`Notice::Refused`] if there was nothing to carry out.
     Done {
@@ -52,9 +57,13 @@ pub enum Request {
         /// The decision.
         outcome: Outcome,
     },
-    /// Asks for the outcome of a transaction that the application finds prepared after a crash.
+    /// Asks for the outcome of a transaction that the application finds prepared.
     ///
-    /// Answered by [`Notice::Commit`], [`Notice::Abort`], [`Notice::Undecided`] or [`Notice::Refused`].
+    /// A participant records each prepare, so a restart needs no such request. Release 0.1.4 did not by
+    /// default, so send it for each prepared transaction at the first start on a store of that release.
+    ///
+    /// Answered by [`Notice::Commit`], [`Notice::Abort`] or [`Notice::Undecided`]. If the transaction is not open
+    /// here, the answer is [`Notice::Refused`], followed by `Abort` unless it is known to have committed.
     QueryOutcome {
         /// The transaction.
         tx: TxId,
@@ -75,7 +84,7 @@ pub enum Request {
     },
     /// Answers [`Notice::Prepare`]: preparing failed, and may have left something behind. The transaction aborts.
     ///
-    /// Answered by [`Notice::Abort`], or by [`Notice::Refused`] if no vote is awaited.
+    /// Answered by [`Notice::Abort`]. If no vote is awaited, it is answered like a late yes [vote](Self::Vote).
     Fail {
         /// The transaction.
         tx: TxId,
@@ -89,8 +98,8 @@ pub enum Request {
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 #[non_exhaustive]
 pub enum Notice<W> {
-    /// Prepare to commit or abort. Answered by [`Request::Vote`]. Repeated after a crash if it was not answered
-    /// before, unless [prepares are recorded](crate::commit::Config::record_prepares).
+    /// Prepare to commit or abort. Answered by [`Request::Vote`] or [`Request::Fail`]. Never repeated: if the
+    /// node crashes before the vote is durable, [`Notice::Abort`] follows.
     Prepare {
         /// The transaction.
         tx: TxId,
@@ -109,7 +118,9 @@ pub enum Notice<W> {
         /// Whether this is an operator's decision, and the outcome is unknown.
         heuristic: bool,
     },
-    /// Abort: undo the work and release everything. Repeated like [`Notice::Commit`].
+    /// Abort: undo the work and release everything, whether it is prepared, prepared in part, or was never
+    /// begun. Repeated like [`Notice::Commit`], and with a new position after a late yes [vote](Request::Vote).
+    /// That second abort is sent only once if [`max_transactions`](crate::commit::Config::max_transactions) is reached.
     Abort {
         /// The transaction.
         tx: TxId,
@@ -139,7 +150,7 @@ pub enum Notice<W> {
         /// The outcome, carried out everywhere else.
         outcome: Outcome,
     },
-    /// A request was refused; the state is unchanged.
+    /// A request was refused. This needs no answer: if work must be undone, [`Notice::Abort`] follows.
     Refused {
         /// The transaction of the request.
         tx: TxId,
@@ -168,7 +179,7 @@ pub enum Notice<W> {
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[non_exhaustive]
 pub enum Refusal {
-    /// The transaction has aborted, or no prepare was sent for it: undo what was prepared.
+    /// The transaction has aborted, or no prepare was sent for it.
     NoVoteWanted,
     /// The application has already voted.
     AlreadyVoted,
@@ -176,7 +187,7 @@ pub enum Refusal {
     NotDecided,
     /// The transaction is not in doubt, or an operator has already decided.
     NotInDoubt,
-    /// The transaction has finished here, or has aborted: undo what is left of it.
+    /// The transaction has finished here, or the participant has no record of it.
     AlreadyFinished,
     /// The limit of remembered heuristic decisions is reached: first [forget](Request::Forget) damage that was
     /// handled.
@@ -188,11 +199,11 @@ pub enum Refusal {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::NoVoteWanted => "no vote is wanted: undo what was prepared",
+            Self::NoVoteWanted => "no vote is wanted: the transaction has aborted, or is unknown",
             Self::AlreadyVoted => "the vote was given before",
             Self::NotDecided => "there is nothing to carry out, or not yet",
             Self::NotInDoubt => "not in doubt, or resolved already",
-            Self::AlreadyFinished => "the transaction has finished: undo what is left of it",
+            Self::AlreadyFinished => "the transaction has finished, or is unknown",
             Self::TooManyResolved => {
                 "max_tombstones heuristic decisions are remembered: forget damage that was handled"
             }

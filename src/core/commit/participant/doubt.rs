@@ -90,7 +90,7 @@ impl<W: Payload> Participant<W> {
     /// Answers a peer that is in doubt (cooperative termination). If we have not voted yet, we abort. The
     /// transaction can then never commit, so the peer can abort too.
     pub(super) fn on_inquire_peer(&mut self, from: NodeId, tx: TxId, cx: &mut impl Context<Self>) {
-        let outcome = match self.lookup(tx) {
+        let outcome = match self.lookup_for_peer(tx, self.lookup(tx)) {
             Lookup::Unknown => {
                 // Persist the abort before we answer, so that a prepare that arrives later gets a no vote,
                 // even after a crash.

@@ -79,15 +79,6 @@ impl<W: Payload> Participant<W> {
                 return Err("an outcome has a position past its entry");
             }
             match &branch.state {
-                // Without `record_prepares`, a preparing transaction has no journal entry. The exception is
-                // an entry written before the option was turned off, which recovery marks with
-                // `prepare_timer_expired: true`.
-                State::Preparing { prepare_timer_expired: false, .. }
-                    if branch.journal_index.is_some() && !self.config.record_prepares =>
-                {
-                    Err("something is durable before the vote")
-                }
-                State::Preparing { .. } => Ok(()),
                 _ if branch.journal_index.is_none() => Err("a transaction's entry is not in the journal"),
                 State::Prepared { request, .. } if request.one_phase => Err("one-phase commit is in doubt"),
                 State::Decided { outcome, heuristic_outcome, .. } if *heuristic_outcome == Some(*outcome) => {

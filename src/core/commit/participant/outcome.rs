@@ -20,7 +20,7 @@ impl<W: Payload> Participant<W> {
     ) {
         let mut heuristic_outcome = None;
         let found = self.table.find(tx);
-        match self.table.lookup(tx, found) {
+        match self.lookup_for_peer(tx, self.table.lookup(tx, found)) {
             // We refuse the prepares of this store. Tombstones of its aborts would raise the low watermark into
             // its series, which locks the original store out. Should we accept a late prepare after all, our
             // inquiry gets the presumed abort. The other modes cannot do without the tombstone.
@@ -285,36 +285,18 @@ impl<W: Payload> Participant<W> {
         Ok(())
     }
 
-    /// Answers an application that found a prepared transaction after a crash.
-    pub(super) fn query_outcome(&mut self, tx: TxId, cx: &mut impl Context<Self>) -> Result<(), Refused> {
+    /// Handles `Request::QueryOutcome`. If we refuse it, `record_leftover` follows.
+    pub(super) fn query_outcome(&self, tx: TxId, cx: &mut impl Context<Self>) -> Result<(), Refused> {
         match self.lookup(tx) {
             Lookup::Found(State::Preparing { .. } | State::Prepared { heuristic: None, .. }) => {
                 cx.notify(Notice::Undecided { tx });
-                return Ok(());
             }
-            Lookup::Found(State::Prepared { .. } | State::Decided { .. }) => {
-                self.notify_outcome(tx, cx);
-                return Ok(());
+            Lookup::Found(State::Prepared { .. } | State::Decided { .. }) => self.notify_outcome(tx, cx),
+            Lookup::Unknown | Lookup::Found(State::Finished { .. }) | Lookup::BelowWatermark => {
+                return Err((tx, Refusal::AlreadyFinished));
             }
-            // We asked the application to prepare and then crashed before our vote was durable, so we may
-            // abort. The tombstone stops a delayed prepare from starting the transaction again.
-            Lookup::Unknown if self.can_be_prepared(tx) => {
-                self.persist_state(
-                    tx,
-                    State::Finished { outcome: Some(Outcome::Abort), heuristic_outcome: None },
-                    cx,
-                );
-            }
-            // No tombstone is needed here, because a prepare would not start the transaction again: its id is
-            // invalid, it has a tombstone already, or it is below the low watermark.
-            Lookup::Unknown | Lookup::Found(State::Finished { .. }) | Lookup::BelowWatermark => {}
         }
-        Err((tx, Refusal::AlreadyFinished))
-    }
-
-    /// Whether `tx` is an id for which we would accept a prepare: a valid number from another member.
-    fn can_be_prepared(&self, tx: TxId) -> bool {
-        tx.number > 0 && tx.coordinator != self.me && self.config.is_member(tx.coordinator)
+        Ok(())
     }
 }
 

@@ -74,8 +74,7 @@ pub enum Entry<W> {
         /// An operator's heuristic decision, if it contradicts the outcome.
         heuristic_outcome: Option<Outcome>,
     },
-    /// The application is about to be asked, and [prepares are recorded](crate::commit::Config::record_prepares). If
-    /// this node crashes before its vote, the transaction aborts.
+    /// The application is about to be asked. If this node crashes before its vote, the transaction aborts.
     Preparing {
         /// The transaction.
         tx: TxId,
@@ -213,16 +212,14 @@ impl<W: Payload> Participant<W> {
         }
     }
 
-    /// Aborts the transactions that we had recorded (see `Config::record_prepares`) but not voted on when we
-    /// crashed. The application may have done part of the work, so it is told to abort. These instructions
-    /// get new positions, so this must run after the old instructions have been redelivered.
+    /// Aborts the transactions that we had not voted on when we crashed. The application may have done part of
+    /// the work, so it is told to abort. These instructions get new positions, so this must run after the old
+    /// instructions have been redelivered.
     fn abort_interrupted(&mut self, cx: &mut impl Context<Self>) {
         let mut last = None;
         while let Some(tx) = self.table.next_where(last, |state| matches!(state, State::Preparing { .. })) {
             last = Some(tx);
-            if self.table.branch_mut(tx).is_some_and(|branch| branch.journal_index.is_some()) {
-                self.learn(tx, Outcome::Abort, cx);
-            }
+            self.learn(tx, Outcome::Abort, cx);
         }
     }
 

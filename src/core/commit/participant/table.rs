@@ -456,7 +456,8 @@ impl<W: Payload> Participant<W> {
         self.cancel_unused_timers(cx);
     }
 
-    /// Adds a transaction that the application is asked to prepare.
+    /// Adds a transaction that the application is asked to prepare, and persists it. If we crash before the
+    /// vote, this record is all that tells us that the application may hold locks.
     pub(super) fn insert_preparing(
         &mut self,
         tx: TxId,
@@ -464,7 +465,7 @@ impl<W: Payload> Participant<W> {
         cx: &mut impl Context<Self>,
     ) {
         let branch = self.table.set_state(tx, State::Preparing { request, prepare_timer_expired: false });
-        if let Some(branch) = branch.filter(|_| self.config.record_prepares) {
+        if let Some(branch) = branch {
             record(tx, branch, &mut self.journal, cx);
         }
         self.cancel_unused_timers(cx);

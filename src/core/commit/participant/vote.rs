@@ -14,7 +14,7 @@ impl<W: Payload> Participant<W> {
     /// Handles a prepare. It may be a duplicate, or arrive long after the transaction finished.
     pub(super) fn on_prepare(&mut self, tx: TxId, request: PrepareRequest<W>, cx: &mut impl Context<Self>) {
         let one_phase = request.one_phase;
-        match self.lookup(tx) {
+        match self.lookup_for_peer(tx, self.lookup(tx)) {
             Lookup::Unknown | Lookup::BelowWatermark if self.table.knows_other_store(tx) => {
                 reject(tx.coordinator, Rejection::OtherStore, cx);
                 cx.send(tx.coordinator, Message::OtherStore { tx });

@@ -79,11 +79,6 @@ impl Config {
     /// The first invalid setting.
     pub fn validate(&self, me: NodeId, role: Role) -> Result<(), ConfigError> {
         self.commit.validate(me)?;
-        require!(
-            !self.commit.record_prepares,
-            "record_prepares",
-            "is true, but only for two-phase commit: turn it off"
-        );
         let (leaders, acceptors) = (&self.leaders, &self.acceptors);
         let count = leaders.len();
         require!((1..=MAX_NODES).contains(&count), "leaders", "has {count} nodes: use 1 to {MAX_NODES}");

@@ -8,6 +8,9 @@
 //! - an inquiry goes to a leader, and never to another resource manager;
 //! - once the transaction has aborted here, a repeated prepare is not answered. The participant would vote
 //!   no, but it may have voted yes before, and Paxos allows only one proposal per ballot in each instance.
+//!
+//! So a prepare that a crash has interrupted never gets a vote. The application is told to abort at the restart,
+//! and the other resource managers learn of the abort through a leader's ballot.
 
 use alloc::vec::Vec;
 

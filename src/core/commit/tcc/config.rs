@@ -15,10 +15,7 @@ pub type Member = crate::config::Member<Config>;
 impl Member {
     /// The configuration for the two-phase commit machine that a TCC node wraps.
     pub(super) fn to_commit_member(&self) -> inner::Member {
-        // A try is not atomic, so a crash can leave part of a reservation behind. Recording each try first
-        // lets recovery find it and tell the application to cancel it.
-        let config = inner::Config { record_prepares: true, ..self.config.commit.clone() };
-        inner::Member { me: self.me, config: Arc::new(config) }
+        inner::Member { me: self.me, config: Arc::new(self.config.commit.clone()) }
     }
 }
 

@@ -161,8 +161,9 @@ fn two_phase_commit(participants: u64) -> u64 {
 fn a_commit_takes_the_records_that_the_paper_counts() {
     for f in 0..3 {
         for n in 1..5 {
-            // One record for each vote, and one for all instances at each acceptor that is asked.
-            assert_eq!(cost(n, f, separate_nodes, f + 1).1, n + f + 1);
+            // One record for each vote, and one for all instances at each acceptor that is asked. Each resource
+            // manager also records its prepare, which the paper leaves to the database.
+            assert_eq!(cost(n, f, separate_nodes, f + 1).1, (n + f + 1) + n);
         }
     }
 }

@@ -247,3 +247,18 @@ fn a_manager_reports_damage_whose_notice_a_crash_lost() {
     let at_leader = leader::Notice::HeuristicDamage { tx, participant: R[0], heuristic_outcome };
     assert!(bench.leader_notified(L1, &at_leader));
 }
+
+#[test]
+fn a_prepare_that_a_crash_interrupts_aborts_everywhere() {
+    let mut bench = Bench::new(2);
+    bench.votes(R[0], None);
+    let begun = bench.begin(L1);
+    bench.deliver_all();
+    bench.restart(R[0]);
+    assert_eq!(bench.outcomes_at(R[0]), [(begun, Outcome::Abort)], "the application need not ask");
+    bench.votes(R[0], Vote::Yes);
+    bench.run_until_idle();
+    assert_eq!(bench.application(R[0]).prepare_requests, [begun]);
+    assert_eq!(bench.outcomes_at(R[1]), [(begun, Outcome::Abort)]);
+    assert!(bench.is_idle());
+}

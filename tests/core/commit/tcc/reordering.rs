@@ -98,7 +98,8 @@ fn a_cancel_before_the_applications_answer_releases() {
     bench.deliver_all();
     assert_eq!(bench.reservation(n(2), begun), Some(Reservation::Released));
     bench.ask(n(2), quorate::commit::tcc::service::Request::Reserved { tx: begun });
-    assert_eq!(bench.service(n(2)).in_flight(), 0, "the application's late answer has no effect");
+    assert_eq!(bench.command_count(n(2), begun), 2, "a reservation that is reported late is cancelled again");
+    assert_eq!(bench.service(n(2)).in_flight(), 0);
     assert!(bench.ended(begun));
 }
 

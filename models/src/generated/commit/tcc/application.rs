@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use quorate::commit::TxId;
-use quorate::commit::participant::Refusal;
 use quorate::commit::tcc::service::{Notice, Request};
 
 /// The state of a reservation.
@@ -68,10 +67,6 @@ impl Application {
             Notice::Confirm { tx, .. } => self.carry_out(tx, Reservation::Confirmed),
             Notice::Cancel { tx, .. } => self.carry_out(tx, Reservation::Released),
             Notice::HeuristicDamage { tx, .. } => self.acknowledge_damage(tx),
-            Notice::Refused { tx, reason: Refusal::NoVoteWanted | Refusal::AlreadyFinished } => {
-                self.release(tx);
-                None
-            }
             _ => None,
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate::commit::TxId;
+use quorate::commit::participant::Phase;
 use quorate::commit::tcc::coordinator;
 use quorate::commit::tcc::service::{Notice, Request};
 use quorate::either::Notice::{Left, Right};
@@ -68,8 +69,11 @@ pub(super) fn misuse(nodes: &mut Nodes, dice: &mut Dice) {
     let mut notices = nodes.node(id).notices().iter();
     let was_stuck = notices.any(|it| matches!(it, Right(Notice::Stuck { tx: other, .. }) if *other == tx));
     let has_ended = held != Reservation::Reserved;
+    // A service cancels a reservation that is reported late, unless it remembers the confirmation.
+    let is_remembered = nodes.machine(id).right().and_then(|it| it.phase(tx)) != Some(Phase::Forgotten);
+    let cancels_promptly = held == Reservation::Released && application.works && application.answers;
     let (request, is_invalid) = dice.pick(&[
-        (Request::Reserved { tx }, has_ended),
+        (Request::Reserved { tx }, cancels_promptly || (held == Reservation::Confirmed && is_remembered)),
         (Request::NotReserved { tx }, has_ended),
         (Request::Release { tx }, has_ended),
         (Request::Done { tx }, !is_instructed),
@@ -83,7 +87,13 @@ pub(super) fn misuse(nodes: &mut Nodes, dice: &mut Dice) {
         nodes.take_notices(id);
         ask_service(nodes, id, request);
         let notices = nodes.take_notices(id);
-        let is_refused = matches!(notices[..], [Right(Notice::Refused { .. })]);
+        let is_refused = match notices[..] {
+            [Right(Notice::Refused { .. })] => true,
+            [Right(Notice::Refused { .. }), Right(Notice::Cancel { .. }), ..] => {
+                request == Request::Reserved { tx } && cancels_promptly
+            }
+            _ => false,
+        };
         assert!(is_refused || !nodes.node(id).is_up(), "{id} answers {request:?} with {notices:?}");
     }
 }

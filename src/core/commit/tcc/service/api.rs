@@ -27,7 +27,9 @@ pub enum Timer {
 #[non_exhaustive]
 pub enum Request {
     /// Answers [`Notice::Try`]: the reservation is made. From now on it must be possible to confirm and to cancel it,
-    /// whatever happens. [`Notice::Refused`] if it is no longer wanted: release it then.
+    /// whatever happens. If it is no longer wanted, [`Notice::Refused`] and another [`Notice::Cancel`] follow.
+    ///
+    /// Send it only once: the service takes a duplicate for a late answer if it has forgotten the transaction.
     Reserved {
         /// The transaction.
         tx: TxId,
@@ -68,10 +70,11 @@ pub enum Request {
         /// The transaction.
         tx: TxId,
     },
-    /// After a crash the application found a reservation, and asks whether it is still wanted.
+    /// The application has found a reservation, and asks whether it is still wanted. A restart needs no such
+    /// request, because each try is recorded.
     ///
-    /// Answered by [`Notice::Confirm`], [`Notice::Cancel`], [`Notice::Undecided`] or [`Notice::Refused`]. After a
-    /// refusal, release the reservation.
+    /// Answered by [`Notice::Confirm`], [`Notice::Cancel`] or [`Notice::Undecided`]. If the transaction is not open
+    /// here, the answer is [`Notice::Refused`], followed by `Cancel` unless it is known to be confirmed.
     QueryOutcome {
         /// The transaction.
         tx: TxId,
@@ -150,7 +153,7 @@ pub enum Notice<W> {
         /// What was decided.
         outcome: Outcome,
     },
-    /// A request was refused; the state is unchanged.
+    /// A request was refused. This needs no answer: if a reservation must be released, [`Notice::Cancel`] follows.
     Refused {
         /// The transaction of the request.
         tx: TxId,
