@@ -107,7 +107,7 @@ pub mod saga {
     use crate::saga::workflow::{Cell, Engine, Entry, Member};
 
     pub use crate::saga::workflow::archive::ArchivePressure;
-    pub use crate::saga::workflow::calls::{AfterCall, CallTable};
+    pub use crate::saga::workflow::calls::{AfterCall, Beginning, CallTable};
     pub use crate::saga::workflow::failures::{NOT_YET, shortened};
     pub use crate::saga::workflow::lanes::LaneId;
 

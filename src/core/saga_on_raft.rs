@@ -4,6 +4,8 @@
 //! # Start here
 //! With the driver, call `driver::sagas::Setup::replicated`. In an event loop of your own, run an [`EngineOnRaft`] on each replica if
 //! the steps are your own functions, or an [`OrchestratorOnRaft`] if they run at other nodes. Send requests to the leader.
+//! An engine stops with its leadership and sends no further notices, so treat all its calls as
+//! [abandoned](workflow::Notice::Abandon) then.
 //!
 //! # A deposed leader
 //! Each leader's orchestrator has its own epoch, committed before it calls any service, so services refuse calls of a
@@ -111,6 +113,7 @@ impl Replicated for Engine {
             request.command,
             Command::Start { .. }
                 | Command::StartWithItems { .. }
+                | Command::Run { .. }
                 | Command::Signal { .. }
                 | Command::Resolve { .. }
         )

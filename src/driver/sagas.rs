@@ -59,7 +59,7 @@
 // | `stopped.rs` | reads the store of a stopped node |
 // | `recovery.rs` | founds a new cluster from a surviving store, and releases its held sagas |
 // | `router.rs` | passes notices to the callers and the workers |
-// | `workers.rs` | runs functions on threads or on tokio, with timeouts |
+// | `workers.rs` | runs functions on threads or on tokio |
 
 mod definition;
 mod encoded;

@@ -6,7 +6,7 @@
 // | orchestrator | `orchestrator.rs` | `orchestration.rs`, `host.rs` |
 // | service | `service.rs` | |
 // | choreography | `choreography.rs` | `participant.rs` |
-// | engine | `commands.rs`, `retention.rs`, `clocks.rs`, `lanes.rs`, `overload.rs`, `records.rs`, `functions.rs` | `reference.rs`, `store.rs`, `plans.rs`, `fixture.rs` |
+// | engine | `commands.rs`, `retention.rs`, `clocks.rs`, `lanes.rs`, `overload.rs`, `records.rs`, `functions.rs`, `timeouts.rs` | `reference.rs`, `store.rs`, `plans.rs`, `fixture.rs` |
 // | children | `children.rs` | |
 // | disaster recovery | `holds.rs`, `disasters.rs`, `founding.rs` | `shop.rs` |
 // | gateway | `gateway.rs`, `handovers.rs`, `survival.rs`, `origins.rs` | `callers.rs`, `succession.rs`, `group.rs` |
@@ -42,6 +42,7 @@ mod shop;
 mod store;
 mod succession;
 mod survival;
+mod timeouts;
 
 use super::generator::Generator;
 
@@ -57,6 +58,8 @@ pub(super) const GENERATORS: &[Generator] = &[
     overload::GENERATOR,
     records::GENERATOR,
     functions::GENERATOR,
+    timeouts::GENERATOR,
+    timeouts::ON_RAFT,
     children::GENERATOR,
     holds::GENERATOR,
     disasters::GENERATOR,

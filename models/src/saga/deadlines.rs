@@ -174,7 +174,7 @@ impl Spec for DeadlineSpec {
     }
 
     fn waivers(&self) -> &[Waiver] {
-        waivers::COMMON
+        waivers::TIMED
     }
 }
 

@@ -186,7 +186,7 @@ impl Spec for WorkflowSpec {
     }
 
     fn waivers(&self) -> &[Waiver] {
-        waivers::COMMON
+        waivers::TIMED
     }
 }
 

@@ -9,6 +9,7 @@
 //! - **A skipped step has no result.** A signal that has arrived early is discarded in the record that skips its step.
 //! - **A key names one saga** until [`Config::retention`] after its end. [Call keys](Call::call_key) never repeat.
 //! - **One call at a time for each step.** A compensation waits for the answer to the step, and receives its result.
+//! - **A call without an answer fails after its timeout**, and is [abandoned](Notice::Abandon). A wait for the disk does not count.
 //! - **Steps take turns**, each within its own limits: see [`Config::max_calls`]. Waiting for a turn costs no attempt.
 //! - **A saga can be compensated until its pivot is called.** A saga that continues the work of another system may have called its
 //!   pivot there: give it no deadline, and do not cancel it.
@@ -25,17 +26,18 @@
 //! - **A step whose result cannot be stored is stuck at once**, and is not called again: see [`Returned::Unstorable`].
 //! - **After a disaster recovery, no saga runs until an operator releases it**: see [`Status::Held`].
 //!
-//! # Duties of the application
-//! 1. **Give [`Config::new`] a new random nonce at each start.**
-//! 2. **Put the wall-clock time into each [`Request`]**, and answer [`Notice::TimeWanted`] with
-//!    [`Command::Tick`].
-//! 3. **Answer each [`Notice::Call`], and time the call yourself.** Once the timeout in the
-//!    [policy](PlanStep::policy) of its step has passed, answer with [`Returned::Failed`]. The engine never
-//!    times out a call, so an unanswered one keeps its saga open, even beyond the saga's deadline.
-//! 4. **Pass [`Call::call_key`] to the service that you call**, so that it can detect duplicates. A call is
-//!    repeated after a failure or a restart, although it may have had its effect.
-//! 5. **After each start, ask for the sagas that you are waiting for**, with [`Command::Get`] or
-//!    [`Command::List`]. A crash can lose a [`Notice::Settled`], and it is not repeated.
+//! # Notices
+//! [`docs/embed/event-loop.md`] lists the duties of an application, and has a program that follows them. The
+//! engine has no wall clock, so each [`Request`] carries the time.
+//!
+//! | [notice](Notice) | meaning | answer |
+//! |---|---|---|
+//! | `Call` | Run a step or its compensation. The called service detects duplicates by [`Call::call_key`]. | [`Call::answer`] |
+//! | `Abandon` | The engine no longer waits for a call, usually because it has timed out. | none |
+//! | `TimeWanted` | A timer needs the wall-clock time. | [`Command::Tick`] |
+//! | `Accepted`, `Conflict`, `Refused`, `Listed` | The reply to a request. For [`Command::Run`] and [`Command::Wait`], `Accepted` has the outcome. | none |
+//! | `Settled` | A saga has ended or needs an operator. This is for monitoring, because a crash can lose it. | none |
+//! | `Drained` | After [`Command::Drain`], no call is running. | none |
 //!
 //! ```
 //! use quorate::id::{ClusterId, NodeId, RequestId};
@@ -53,6 +55,8 @@
 //! assert!(effects.iter().any(|effect| matches!(effect, Effect::Notify { notice: Notice::Call(_), .. })));
 //! # Ok::<(), quorate::config::ConfigError>(())
 //! ```
+//!
+//! [`docs/embed/event-loop.md`]: ../../../quorate/manual/event_loop/index.html
 
 // | file | concern |
 // |---|---|
@@ -64,6 +68,8 @@
 // | `serial.rs` | values as byte strings, for serde |
 // | `decide.rs` | which event follows from a state |
 // | `execution.rs` | calls, their answers, and the times at which sagas need attention (alarms) |
+// | `timeouts.rs` | fails the calls that get no answer |
+// | `waits.rs` | replies that wait until a saga has settled |
 // | `polling.rs` | steps that answer "not yet", and waking them early |
 // | `children.rs` | starts children, and decides what follows for a parent from its child, and the reverse |
 // | `family.rs` | the keys of children, and the index of parents and children |
@@ -72,7 +78,7 @@
 // | `succession.rs` | on Raft: calls during a leadership transfer, and after an election |
 // | `clock.rs` | copes with a wall clock that is set back |
 // | `archive.rs`, `block.rs` | compact storage for ended sagas, until their retention period is over |
-// | `calls.rs` | for the application's side: one function at a time for each step, and timeouts |
+// | `calls.rs` | for the application's side: one function at a time for each step, and the wait for a thread |
 // | `request.rs` | requests of applications and operators |
 // | `hold.rs` | after a disaster recovery: holds sagas, records an operator's findings, and releases them |
 // | `recovery.rs` | records, crash recovery and invariants |
@@ -101,6 +107,8 @@ mod room;
 mod serial;
 mod state;
 pub(crate) mod succession;
+mod timeouts;
+mod waits;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -110,9 +118,9 @@ use core::time::Duration;
 use super::{SagaId, StepSet};
 use crate::config::ConfigError;
 use crate::durable::{Identity, Journal, Limits, compact};
-use crate::id::{NodeId, id, no_nodes_inside};
+use crate::id::{NodeId, RequestId, id, no_nodes_inside};
 use crate::machine::{Context, Input, InputOf, Machine, Never};
-use crate::time::{Delay, nanos};
+use crate::time::{Delay, Time, nanos};
 use crate::versions::SAGA_LEVEL;
 
 pub use api::{Call, Command, Filter, HoldAction, Notice, Refusal, Remedy, Request, Returned};
@@ -173,9 +181,11 @@ pub struct Engine {
     /// The *alarm* of each saga: the next time at which something is due for it, such as a retry, a deadline
     /// or the end of its retention period. A single timer serves all alarms.
     alarms: BTreeSet<(WallTime, SagaId)>,
-    /// The alarm for which the timer was last set. We set the timer again only when the earliest alarm
-    /// changes.
-    armed: Option<(WallTime, SagaId)>,
+    /// The alarm and the timeout of a call for which the timer was last set. We set the timer again only when
+    /// one of them changes.
+    armed: (Option<(WallTime, SagaId)>, Option<Time>),
+    /// For each saga that has not settled, the requests that wait for that, oldest first.
+    waits: BTreeMap<SagaId, Vec<RequestId>>,
     /// The sagas in `sagas` that have ended, ordered by the time of their end. They move to the archive in
     /// this order. A child is added only once its parent has ended too.
     ended: BTreeSet<(WallTime, SagaId)>,
@@ -269,7 +279,8 @@ impl Engine {
             keys: BTreeMap::new(),
             run_plans: RunPlans::default(),
             alarms: BTreeSet::new(),
-            armed: None,
+            armed: (None, None),
+            waits: BTreeMap::new(),
             ended: BTreeSet::new(),
             troubled: BTreeSet::new(),
             families: Families::default(),
@@ -333,12 +344,10 @@ impl Engine {
         self.archive_ended_sagas(cx);
         self.update_archive_pressure();
         let first = self.next_alarm();
-        if core::mem::replace(&mut self.armed, first) != first {
+        let due = (first, self.lanes.next_timeout);
+        if core::mem::replace(&mut self.armed, due) != due {
             let nap = first.map(|(at, _)| Duration::from_nanos(at.0.saturating_sub(now.0)).min(MAX_NAP));
-            match nap {
-                Some(nap) => cx.set_timer((), Delay::exactly(nap)),
-                None => cx.cancel_timer(()),
-            }
+            self.set_timer(nap, cx);
         }
         let sagas = (self.sagas.len() as u64).saturating_add(64);
         let limits = Limits::soft(self.config.log_entries_per_saga.saturating_mul(sagas));
@@ -346,6 +355,33 @@ impl Engine {
         if matches!(self.drain, Drain::AwaitsCalls { .. }) && self.running_calls() == 0 {
             self.drain = Drain::Notified;
             cx.notify(Notice::Drained);
+        }
+    }
+
+    /// We have no wall clock, so we ask the application for the time if anything may be due. We then set the
+    /// timer again, in case the application's `Tick` gets dropped.
+    fn on_timer(&mut self, cx: &mut impl Context<Self>) {
+        let has_alarm = !self.resumed || self.next_alarm().is_some();
+        let has_calls = self.running_calls() > 0;
+        if has_calls && self.ask_about_calls(cx.now()) {
+            // This notice must stay behind the calls that wait for the disk (see `timeouts.rs`).
+            cx.notify(Notice::TimeWanted);
+        } else if has_alarm && !self.awaits_delivery() {
+            // The notice says nothing about durable state, so it need not wait for an fsync.
+            cx.notify_immediate(Notice::TimeWanted);
+        }
+        if has_alarm || has_calls {
+            self.set_timer(has_alarm.then_some(MAX_NAP), cx);
+            self.armed = (None, self.lanes.next_timeout);
+        }
+    }
+
+    /// Sets the timer to `nap`, or to the next timeout of a call if that is earlier. Cancels it if there is neither.
+    fn set_timer(&self, nap: Option<Duration>, cx: &mut impl Context<Self>) {
+        let timeout = self.lanes.next_timeout.map(|at| at.since(cx.now()));
+        match nap.into_iter().chain(timeout).min() {
+            Some(nap) => cx.set_timer((), Delay::exactly(nap)),
+            None => cx.cancel_timer(()),
         }
     }
 
@@ -381,14 +417,7 @@ impl Machine for Engine {
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         match input {
             Input::Request(request) => self.on_request(request, cx),
-            Input::Start | Input::Timer(()) if !self.resumed || self.next_alarm().is_some() => {
-                // We have no clock of our own, so ask the application for the time. The notice says nothing
-                // about durable state, so it need not wait for an fsync. Set the timer again, in case the
-                // application's `Tick` gets dropped.
-                cx.notify_immediate(Notice::TimeWanted);
-                cx.set_timer((), Delay::exactly(MAX_NAP));
-                self.armed = None;
-            }
+            Input::Start | Input::Timer(()) => self.on_timer(cx),
             _ => {}
         }
     }

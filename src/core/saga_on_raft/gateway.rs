@@ -261,6 +261,11 @@ impl Gateway {
 
     fn step_replica(&mut self, input: InputOf<Replica>, cx: &mut impl Context<Self>) {
         self.forget_ended_calls();
+        if let Input::Request(on_raft::Request::Inner(request)) = &input
+            && matches!(request.command, workflow::Command::Tick)
+        {
+            self.follow_timeouts(cx.now());
+        }
         self.replica.set_yielded(self.yielding.has_yielded(cx.now()));
         let notices = &mut self.notices;
         let mut inner = InnerContext::new(cx, |effect: EffectOf<Replica>, cx| {

@@ -270,14 +270,10 @@ impl ReplicaRouter {
         let router = &mut self.router;
         router.monitor.on_notice(&notice, node);
         match notice {
-            // Only count and report the saga. On a replica, waiting callers are answered by the gateway's
-            // `WaitEnded`, and a stop is finished by its `Stopped`.
+            // Only count and report the saga, and ignore `Drained`. On a replica, waiting callers are answered
+            // by the gateway's `WaitEnded`, and a stop is finished by its `Stopped`.
             on_raft::Notice::Inner(Notice::Settled(saga)) => router.announce(saga),
-            // The engine has drained, so cancel the calls that it has stopped waiting for. If a leadership
-            // transfer then fails, the engine calls those steps again, and the new calls would have to wait
-            // for the old functions. This aborts the asynchronous ones; a blocking function keeps its step's
-            // lock until it returns.
-            on_raft::Notice::Inner(Notice::Drained) => router.workers.cancel_all(),
+            on_raft::Notice::Inner(Notice::Drained) => {}
             on_raft::Notice::Inner(notice) if self.leaderships > 0 => {
                 router.requests.catalog.raise_format(Format::Postcard);
                 router.route(notice, node, for_engine);

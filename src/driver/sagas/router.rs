@@ -215,6 +215,7 @@ impl Router {
                 });
                 self.workers.submit(call);
             }
+            Notice::Abandon { call, has_timed_out } => self.workers.abandon(&call, has_timed_out),
             Notice::TimeWanted => {
                 drop(node.inbox.request(for_engine(stamped(&self.workers.runtime, Command::Tick))));
             }

@@ -13,7 +13,7 @@ use super::step::{FailedReads, Invocation};
 use crate::driver::event_loop::error::StartError;
 use crate::driver::runtime::monitor::Monitor;
 use crate::driver::runtime::{Abort, Pool, Runtime, Tasks, catch_unwind, lock, reached};
-use crate::internal::saga::{AfterCall, CallTable, LaneId};
+use crate::internal::saga::{AfterCall, Beginning, CallTable, LaneId};
 use crate::saga::workflow::{Call, Command, Returned};
 use crate::saga::{Action, SagaId, StepId};
 use crate::time::Time;
@@ -32,7 +32,7 @@ pub(super) struct Workers {
     answers: OnceLock<Answers>,
     state: Mutex<State>,
     pub(super) failures: Mutex<Failures>,
-    /// Wakes `watch` and `join`. Signalled when a new call has an earlier timeout than the others, when the
+    /// Wakes `watch` and `join`. Signalled when a new call has an earlier deadline than the others, when the
     /// node stops, and when a function finishes after the stop.
     news: Monitor<()>,
 }
@@ -49,7 +49,7 @@ struct State {
     /// Abort handles for the asynchronous functions of unanswered calls. Aborting may drop the future on the
     /// spot, and its `Turn` locks this state, so release the lock first.
     tasks: BTreeMap<(SagaId, StepId), Abort>,
-    /// The time at which `watch` next checks for calls that have timed out.
+    /// The time at which `watch` next checks for calls that have waited too long for their function to begin.
     next_watch: Option<Time>,
     is_stopped: bool,
 }
@@ -93,16 +93,16 @@ impl Workers {
         let step = self.catalog.step_of(&call);
         let timeout = step.map_or(Duration::MAX, |step| step.plan.policy.timeout.at(u32::MAX));
         let now = self.runtime.now();
-        let deadline = now.after(timeout.min(CallTable::THREAD_WAIT));
         let mut state = lock(&self.state);
         let starts = state.table.submit(&call, now, timeout);
         let is_early = starts && state.node.is_none();
         if is_early {
             state.early_calls.push(call.clone());
         }
-        let is_earliest = state.next_watch.is_none_or(|watch| deadline < watch);
+        let deadline = state.table.deadline(&call);
+        let is_earliest = deadline.is_some_and(|at| state.next_watch.is_none_or(|watch| at < watch));
         if is_earliest {
-            state.next_watch = Some(deadline);
+            state.next_watch = deadline;
         }
         drop(state);
         if is_earliest {
@@ -164,7 +164,7 @@ impl Workers {
         }
     }
 
-    /// The background task that fails calls when they time out. It runs until the node stops.
+    /// The background task that answers calls whose function does not begin in time. It runs until the node stops.
     async fn watch(self: Arc<Self>) {
         while let Some(until) = self.expire() {
             let has_news = self.news.until(|()| {
@@ -176,9 +176,8 @@ impl Workers {
         }
     }
 
-    /// Answers the calls that have timed out, and aborts their asynchronous functions. Returns `None` once
-    /// the node has stopped. Otherwise returns the time of the next timeout, which is `Some(None)` if no call
-    /// is open.
+    /// Answers the calls that have waited too long, and aborts their asynchronous functions. Returns `None`
+    /// once the node has stopped. Otherwise returns the next deadline, which is `Some(None)` if no call waits.
     fn expire(&self) -> Option<Option<Time>> {
         let mut state = lock(&self.state);
         let late = state.table.expire(self.runtime.now());
@@ -192,23 +191,42 @@ impl Workers {
         next
     }
 
-    /// Tells the engine that the function of `call` has begun. The engine needs that only for rate limits, so
-    /// we skip it for steps without one.
-    fn report_begin(&self, call: &Call) {
+    /// Tells the engine that the function of `call` has begun. The engine needs that only for a rate limit, or
+    /// to start the timeout again after a late beginning, so we skip it otherwise.
+    fn report_begin(&self, call: &Call, beginning: Beginning) {
         let lane = LaneId::of(&self.catalog.config, &call.saga, call.step);
         let rate = lane.and_then(|lane| self.catalog.definitions.get(lane.plan)?.step(lane.step)?.plan.rate);
-        if let Some(answers) = self.answers.get().filter(|_| rate.is_some()) {
+        if let Some(answers) = self.answers.get().filter(|_| rate.is_some() || beginning == Beginning::Late) {
             answers(Command::Begun { saga: call.saga.id, step: call.step, number: call.number });
         }
     }
 
     fn answer(&self, call: &Call, returned: Returned) {
         if let Returned::Failed(reason) | Returned::Mistaken(reason) | Returned::NotSent(reason) = &returned {
-            let now = self.runtime.now();
-            lock(&self.failures).count(&self.catalog.config, call, reason, now);
+            self.count_failure(call, reason);
         }
         if let Some(answers) = self.answers.get() {
             answers(call.answer(returned));
+        }
+    }
+
+    fn count_failure(&self, call: &Call, reason: &str) {
+        let now = self.runtime.now();
+        lock(&self.failures).count(&self.catalog.config, call, reason, now);
+    }
+
+    /// Cancels a call for which the engine no longer waits. An asynchronous function is aborted. A blocking one
+    /// runs on, and its result is discarded.
+    pub(super) fn abandon(&self, call: &Call, has_timed_out: bool) {
+        let mut state = lock(&self.state);
+        if !state.table.abandon(call) {
+            return;
+        }
+        let task = state.tasks.remove(&(call.saga.id, call.step));
+        drop(state);
+        task.into_iter().for_each(Abort::abort);
+        if has_timed_out {
+            self.count_failure(call, "timed out");
         }
     }
 
@@ -260,11 +278,12 @@ impl Turn {
     fn begin(&self) -> Option<Invocation> {
         let now = self.workers.runtime.now();
         let mut state = lock(&self.workers.state);
-        let is_open = state.table.begin(&self.call, now);
+        let beginning = state.table.begin(&self.call, now);
+        let is_open = beginning != Beginning::Closed;
         let node = state.node.clone().unwrap_or_default();
         drop(state);
         if is_open {
-            self.workers.report_begin(&self.call);
+            self.workers.report_begin(&self.call, beginning);
         }
         is_open.then(|| Invocation {
             call: self.call.clone(),

@@ -22,5 +22,6 @@ mod skipped_signals;
 mod stories;
 #[path = "../../support/tier.rs"]
 mod tier;
+mod timeouts;
 
 use quorate::saga as protocol;

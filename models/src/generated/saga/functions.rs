@@ -1,9 +1,9 @@
-//! The table of an application's functions: each step has one at a time, and each call gets one answer in time.
+//! The table of an application's functions: each step has one at a time, and no call waits for long to begin.
 
 use std::mem::discriminant;
 use std::time::Duration;
 
-use quorate::internal::saga::{AfterCall, CallTable};
+use quorate::internal::saga::{AfterCall, Beginning, CallTable};
 use quorate::saga::workflow::{Call, Plan, PlanStep, Returned, Work};
 use quorate::saga::{Kind, Version};
 use quorate::time::Time;
@@ -19,11 +19,21 @@ pub(super) const GENERATOR: Generator =
 struct Step {
     /// Its latest call.
     call: Call,
-    /// The deadline of that call, while it needs an answer.
+    /// When that call was made, while it needs an answer.
+    open_since: Option<Time>,
+    /// The deadline of that call, while it waits to begin.
     deadline: Option<Time>,
     /// The call whose function has the lock.
     function: Option<Call>,
     has_begun: bool,
+}
+
+impl Step {
+    /// Returns whether the latest call still needed an answer.
+    const fn close(&mut self) -> bool {
+        self.deadline = None;
+        self.open_since.take().is_some()
+    }
 }
 
 struct World {
@@ -43,7 +53,7 @@ fn run(run: &mut Run) {
         table: CallTable::default(),
         steps: calls
             .into_iter()
-            .map(|call| Step { call, deadline: None, function: None, has_begun: false })
+            .map(|call| Step { call, open_since: None, deadline: None, function: None, has_begun: false })
             .collect(),
         now: Time::ZERO,
         timeout: SECOND * random.pick(&[1, 3, 5]),
@@ -67,9 +77,10 @@ impl World {
         let at = random.index(self.steps.len());
         let step = &mut self.steps[at];
         match random.index(100) {
-            0..30 if step.deadline.is_none() => {
+            0..30 if step.open_since.is_none() => {
                 step.call.number += 1;
-                let wait = if step.has_begun { self.timeout } else { self.timeout.min(2 * SECOND) };
+                let wait = if step.has_begun { self.timeout } else { (self.timeout / 2).min(2 * SECOND) };
+                step.open_since = Some(self.now);
                 step.deadline = Some(self.now.after(wait));
                 let starts = self.table.submit(&step.call, self.now, self.timeout);
                 assert_eq!(starts, step.function.is_none(), "a function starts unless its step has one");
@@ -77,17 +88,27 @@ impl World {
             }
             0..55 => {
                 let Some(call) = step.function.as_ref().filter(|_| !step.has_begun) else { return };
-                step.has_begun = step.deadline.is_some() && call.number == step.call.number;
-                assert_eq!(self.table.begin(call, self.now), step.has_begun, "only an open call begins");
-                if step.has_begun {
-                    step.deadline = Some(self.now.after(self.timeout));
-                }
+                let expected = match step.open_since.filter(|_| call.number == step.call.number) {
+                    None => Beginning::Closed,
+                    Some(since) if since == self.now => Beginning::Prompt,
+                    Some(_) => Beginning::Late,
+                };
+                assert_eq!(self.table.begin(call, self.now), expected, "only an open call begins");
+                step.has_begun = expected != Beginning::Closed;
+                step.deadline.take_if(|_| step.has_begun);
             }
             55..68 => self.end(at),
-            68..97 => self.pass_second(),
+            68..88 => self.pass_second(),
+            88..97 => {
+                assert_eq!(
+                    self.table.abandon(&step.call),
+                    step.close(),
+                    "whether an abandoned call was open"
+                );
+            }
             97 | 98 => {
                 self.table.cancel_all();
-                self.steps.iter_mut().for_each(|step| step.deadline = None);
+                self.steps.iter_mut().for_each(|step| _ = step.close());
             }
             _ => {
                 self.is_draining = true;
@@ -101,13 +122,13 @@ impl World {
         let Some(call) = step.function.take() else { return };
         let result = std::mem::take(&mut step.has_begun).then(|| Returned::Done([].into()));
         let after = self.table.end(&call, result.clone());
-        let is_expected = if step.deadline.is_some() && call.number != step.call.number {
+        let is_expected = if step.open_since.is_some() && call.number != step.call.number {
             step.function = Some(step.call.clone());
             matches!(&after, AfterCall::Start(next) if *next == step.call)
         } else {
-            match (step.deadline.take(), result) {
-                (Some(_), Some(result)) => matches!(&after, AfterCall::Answer(answer) if *answer == result),
-                (Some(_), None) if !self.is_draining => {
+            match (step.close(), result) {
+                (true, Some(result)) => matches!(&after, AfterCall::Answer(answer) if *answer == result),
+                (true, None) if !self.is_draining => {
                     matches!(after, AfterCall::Answer(Returned::Failed(_)))
                 }
                 _ => matches!(after, AfterCall::Nothing),
@@ -120,7 +141,7 @@ impl World {
         self.now = self.now.after(SECOND);
         let mut expected = Vec::new();
         for step in &mut self.steps {
-            if step.deadline.take_if(|at| *at <= self.now).is_some() {
+            if step.deadline.is_some_and(|at| at <= self.now) && step.close() {
                 let returned = if step.has_begun { Returned::Failed } else { Returned::NotBegun };
                 expected.push((step.call.step, step.call.number, discriminant(&returned("".into()))));
             }

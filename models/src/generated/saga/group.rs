@@ -92,6 +92,8 @@ fn plan(at: usize) -> Plan {
     let mut step = PlanStep::new("step", kind, Work::Call, Vec::new());
     step.is_at_most_once = at == SINGLE;
     step.policy.backoff = Duration::ZERO;
+    // These generators decide when a call fails. `timeouts.rs` covers the calls that get no answer.
+    step.policy.timeout = Delay::exactly(10 * YEAR);
     step.policy.max_attempts = 1000;
     step.policy.max_undo_attempts = 1000;
     Plan::new(PLANS[at], Version(1), None, vec![step]).unwrap()

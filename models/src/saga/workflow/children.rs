@@ -210,7 +210,7 @@ impl Spec for ChildrenSpec {
     }
 
     fn waivers(&self) -> &[Waiver] {
-        waivers::COMMON
+        waivers::TIMED
     }
 }
 

@@ -1,6 +1,8 @@
 //! Checks the engine together with the real `CallTable`, as `driver::sagas` combines them. The user's
 //! function for a call may have to wait for a thread, and may keep running after the call has timed out.
 //!
+//! The step's timeout is zero, so the engine's timer may fail a call at any moment although the clock stands still.
+//!
 //! In this world, a crash of the engine models a loss of leadership: the process survives, and its functions
 //! keep running.
 
@@ -9,7 +11,7 @@ use std::time::Duration;
 
 use quorate::durable::RecoverError;
 use quorate::id::NodeId;
-use quorate::internal::saga::{AfterCall, CallTable};
+use quorate::internal::saga::{AfterCall, Beginning, CallTable};
 use quorate::ledger::Output;
 use quorate::saga::workflow::{Call, Command, Engine, Notice, Request, Returned, Status, WallTime};
 use quorate::time::Time;
@@ -28,9 +30,12 @@ const NO_LATE_BEGIN: &str = "a function never begins after its call was answered
 /// While a call is unanswered, some function is queued or running. So no call waits for a lock that nobody
 /// will release.
 const NO_IDLE_WAIT: &str = "a call waits only for a function that has not ended";
-/// A call that times out while a function of its step is running counts as failed. One that merely got no
+/// A call that waits in vain for a running function of its step counts as failed. One that merely got no
 /// thread is returned as `NotBegun`, which costs no attempt.
 const FREE_WAIT: &str = "a timeout costs an attempt exactly if a function of the step runs";
+/// Otherwise a slow disk could use up the attempts of a step whose function has never run.
+const TIMED_FROM_DELIVERY: &str = "a call times out only after the application has received it";
+const ABANDONED: &str = "a call is answered or abandoned before the next call of its step";
 
 /// How often a call may expire without having got a thread. That costs no attempt, so without a bound it
 /// could repeat for ever.
@@ -50,6 +55,7 @@ pub(super) enum Step {
         number: u32,
         has_failed: bool,
     },
+    /// A call has waited too long for its function to begin.
     TimeOut,
 }
 
@@ -71,6 +77,8 @@ pub(super) struct History {
     running: Vec<Call>,
     /// The numbers of the calls that the engine waits for.
     unanswered: BTreeSet<u32>,
+    /// The number of the latest call that the application has received.
+    latest: u32,
     /// The number of calls that have expired without a thread.
     withdrawn: u8,
 }
@@ -87,7 +95,7 @@ impl History {
             Step::Send(_) => drop(self.commands.pop_front()),
             Step::Begin(number) => {
                 let Some(call) = remove(&mut self.queued, number) else { return Ok(()) };
-                if !self.table.begin(&call, Time::ZERO) {
+                if self.table.begin(&call, Time::ZERO) == Beginning::Closed {
                     return self.end(&call, None);
                 }
                 ensure(self.unanswered.contains(&number), NO_LATE_BEGIN)?;
@@ -162,6 +170,11 @@ impl Spec for FunctionsSpec {
     fn observe(&self, seen: &Observation<'_, Self>, history: &mut History) -> Result<(), &'static str> {
         if let Event::Requested(step) = seen.event {
             history.take(step)?;
+            if *step == Step::Send(Command::Tick) && seen.before.0.running_calls() > 0 {
+                let calls = seen.before.0.sagas().map(|saga| saga.steps[0].calls).next();
+                let has_failed = !seen.before.0.sagas().eq(seen.after.0.sagas());
+                ensure(!has_failed || calls == Some(history.latest), TIMED_FROM_DELIVERY)?;
+            }
         }
         if !core::mem::replace(&mut history.has_started, true) {
             history.commands.extend(self.0.script.iter().cloned());
@@ -169,10 +182,16 @@ impl Spec for FunctionsSpec {
         for output in seen.outputs {
             match output {
                 Output::Notify(Notice::Call(call)) => {
+                    ensure(history.unanswered.is_empty(), ABANDONED)?;
                     history.unanswered.insert(call.number);
+                    history.latest = call.number;
                     if history.table.submit(call, Time::ZERO, Duration::ZERO) {
                         history.queued.push(call.clone());
                     }
+                }
+                Output::Notify(Notice::Abandon { call, .. }) => {
+                    history.unanswered.remove(&call.number);
+                    history.table.abandon(call);
                 }
                 Output::Notify(Notice::TimeWanted) if !history.commands.contains(&Command::Tick) => {
                     history.commands.push_back(Command::Tick);
@@ -200,11 +219,12 @@ impl Spec for FunctionsSpec {
                 .any(|saga| saga.status(true) == Status::Compensated)
         });
         let observed =
-            [EXCLUSIVE, ONE_ANSWER, NO_LATE_BEGIN, NO_IDLE_WAIT, FREE_WAIT].map(Property::observed);
+            [EXCLUSIVE, ONE_ANSWER, NO_LATE_BEGIN, NO_IDLE_WAIT, FREE_WAIT, TIMED_FROM_DELIVERY, ABANDONED]
+                .map(Property::observed);
         observed.into_iter().chain([overtaken, compensated]).collect()
     }
 
     fn waivers(&self) -> &[Waiver] {
-        waivers::COMMON
+        waivers::TIMED
     }
 }

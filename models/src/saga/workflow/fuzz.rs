@@ -48,6 +48,7 @@ pub fn functions(bytes: &[u8]) -> Outcome {
     world_from_bytes(bytes, Limits::faults(0, 4, 0), |u| {
         let mut spec = chain(&[(Compensatable, Work::Call)], &[Line::Start("a", 0)]);
         for step in &mut spec.steps {
+            step.policy.timeout = quorate::time::Delay::exactly(std::time::Duration::ZERO);
             step.policy.max_attempts = u.int_in_range(1..=4)?;
             step.policy.max_undo_attempts = u.int_in_range(1..=4)?;
         }
@@ -121,6 +122,9 @@ fn arbitrary_line(u: &mut Unstructured<'_>) -> Drawn<Line> {
     })
 }
 
+/// The id of all requests that wait for a saga. They need no reply, because their saga may never settle.
+const WAITING: RequestId = RequestId(u64::MAX);
+
 /// An engine with low limits, whose application may send anything at any time on the clock.
 #[derive(Clone, Debug)]
 pub struct OneEngine(Member);
@@ -148,7 +152,15 @@ impl Subject for OneEngine {
             .flat_map(|saga| (0..).zip(&saga.steps).map(|(at, step)| (saga.id, StepId(at), step)));
         let running: Vec<_> = steps.filter(|(.., step)| step.running.is_some()).collect();
         let command = match u.int_in_range(0..=15)? {
-            0 => return u.arbitrary(),
+            0 => {
+                let mut input: InputOf<Engine> = u.arbitrary()?;
+                if let Input::Request(Request { command, .. }) = &mut input
+                    && let Command::Run { id, .. } | Command::Wait { id, .. } = command
+                {
+                    *id = WAITING;
+                }
+                return Ok(input);
+            }
             1 => return Ok(Input::Timer(())),
             2 => Command::Tick,
             3..=10 if !running.is_empty() => {
@@ -161,7 +173,7 @@ impl Subject for OneEngine {
     }
 
     fn request_key(&self, request: &Request) -> Option<RequestId> {
-        request.command.id()
+        request.command.id().filter(|id| *id != WAITING)
     }
 
     fn answered_request(&self, notice: &Notice) -> Option<RequestId> {
@@ -169,7 +181,7 @@ impl Subject for OneEngine {
             Notice::Accepted { id, .. }
             | Notice::Conflict { id, .. }
             | Notice::Refused { id, .. }
-            | Notice::Listed { id, .. } => Some(*id),
+            | Notice::Listed { id, .. } => (*id != WAITING).then_some(*id),
             _ => None,
         }
     }

@@ -116,7 +116,7 @@ impl Spec for PlanSpec {
     }
 
     fn waivers(&self) -> &[Waiver] {
-        waivers::COMMON
+        waivers::TIMED
     }
 
     /// The engine's timer only makes it ask for the current time. `requests` already supplies each time that

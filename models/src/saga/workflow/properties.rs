@@ -47,13 +47,14 @@ const CLEAN_STOP: &str = "a graceful stop leaves no call that counts as a restar
 const ONLY_NEEDED: &str =
     "exactly the steps whose condition holds are called, and none that lacks an undo is undone";
 const SKIPPED_HAS_NO_RESULT: &str = "a skipped step has no result";
+const WAIT_SETTLED: &str = "a wait is answered only once its saga has settled";
 const CANCELLABLE: &str = "a saga can be cancelled exactly until its pivot is called";
 
 /// For at least this long, a running suspect (a step that may be crashing the process) keeps other suspects
 /// from starting.
 const PROBATION: Duration = Duration::from_secs(10);
 
-pub(super) const ALL: [&str; 26] = [
+pub(super) const ALL: [&str; 27] = [
     RESULT_STAYS,
     RESULT_REACHES,
     ONE_CALL,
@@ -75,6 +76,7 @@ pub(super) const ALL: [&str; 26] = [
     CLEAN_STOP,
     ONLY_NEEDED,
     CANCELLABLE,
+    WAIT_SETTLED,
     SKIPPED_HAS_NO_RESULT,
     FREE_PAUSE,
     PAUSE_ENDS,
@@ -455,6 +457,9 @@ fn check_reply(command: Option<&Command>, saga: &Workflow) -> Verdict {
     match command {
         Some(Command::Start { key, input, .. }) => {
             ensure((key, input) == (&saga.key, &saga.progress.input), ONE_SAGA)
+        }
+        Some(Command::Wait { .. }) => {
+            ensure(saga.ended_at.is_some() || !saga.stuck().is_empty(), WAIT_SETTLED)
         }
         Some(command) if woken_step(command).is_some() => Ok(()),
         Some(Command::Signal { step, value, .. }) => {

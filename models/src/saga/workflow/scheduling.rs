@@ -279,7 +279,7 @@ impl Spec for SchedulingSpec {
     }
 
     fn waivers(&self) -> &[Waiver] {
-        waivers::COMMON
+        waivers::TIMED
     }
 
     fn liveness_properties(&self) -> Vec<LeadsTo<Self>> {

@@ -7,6 +7,7 @@ use quorate::id::RequestId;
 use quorate::saga::Kind::{self, Compensatable, Pivot, Retriable};
 use quorate::saga::workflow::{Command, PlanStep, Remedy, StepCondition, Work};
 use quorate::saga::{StepId, Version};
+use quorate::time::Delay;
 
 use super::functions::FunctionsSpec;
 use super::{BAD_VALUES, NAME, TICK, WorkflowSpec, children, on_raft, scheduling, wrong_clock};
@@ -25,6 +26,7 @@ pub(in crate::saga) fn add_worlds(protocol: Protocol) -> Protocol {
     protocol
         .world("results", "a workflow's results, with failures, a cancellation and late answers", results)
         .world("keys", "a key that is started again, before and after its retention", keys)
+        .world("waits", "a request that waits until its saga has ended or is stuck", waits)
         .world("restarts", "parallel steps and compensations that crash their process", restarts)
         .world("signals", "a sleep, then two signals that race with their deadline", signals)
         .world("skipped-signal", "a signal that arrives before a condition skips its step", skipped_signal)
@@ -142,7 +144,8 @@ pub(crate) fn results(level: Level) -> (WorkflowSpec, Limits) {
 /// has timed out but is still running.
 fn functions(level: Level) -> (FunctionsSpec, Limits) {
     let mut spec = with_failures(chain(&[UNDOABLE], &[Start("a", 0)]));
-    spec.steps.iter_mut().for_each(|step| step.policy.max_attempts = 2);
+    spec.steps[0].policy.max_attempts = 2;
+    spec.steps[0].policy.timeout = Delay::exactly(Duration::ZERO);
     (FunctionsSpec(spec), crashes(by_level(level, 1, 2, 3)))
 }
 
@@ -153,6 +156,13 @@ fn keys(level: Level) -> (WorkflowSpec, Limits) {
     let (retention, max_time) = (Some(TICK), by_level(level, 1, 2, 3));
     let spec = WorkflowSpec { retention, max_time, long_log: true, expect: [true, false, false], ..spec };
     (spec, crashes(by_level(level, 1, 2, 2)))
+}
+
+/// A request waits for a saga that completes, is cancelled, or gets stuck and is given up.
+fn waits(level: Level) -> (WorkflowSpec, Limits) {
+    let mut spec = with_failures(chain(&[UNDOABLE], &[Start("a", 0), Cancel, Resolve(0, Remedy::GiveUp)]));
+    spec.script.push(Command::Wait { id: RequestId(3), key: "a".into() });
+    (WorkflowSpec { expect: [true; 3], ..spec }, crashes(by_level(level, 0, 1, 2)))
 }
 
 /// Two parallel steps and enough crashes to reach `max_restarts`, to check that limit and that steps

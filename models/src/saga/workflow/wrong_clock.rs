@@ -124,6 +124,6 @@ impl Spec for WrongClockSpec {
     }
 
     fn waivers(&self) -> &[Waiver] {
-        waivers::COMMON
+        waivers::TIMED
     }
 }

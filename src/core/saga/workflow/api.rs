@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
 
+use super::waits::MAX_WAITS;
 use super::{MAX_KEY_BYTES, WallTime, Workflow};
 use crate::id::RequestId;
 use crate::saga::{Action, MAX_STEPS, SagaId, StepId, Version};
@@ -104,7 +105,10 @@ pub enum Command {
         /// What the function returned.
         returned: Returned,
     },
-    /// Only reports the time.
+    /// The answer to [`Notice::TimeWanted`]. It reports the time, and fails the calls that have timed out.
+    ///
+    /// The engine takes it as a sign that the notices before the `TimeWanted` have been delivered, and starts
+    /// the timeouts of their calls. So a tick that nobody has asked for may start a timeout too early.
     Tick,
     /// Prepares a graceful stop: until its restart, the engine makes no further call. [`Notice::Drained`] follows.
     Drain,
@@ -126,8 +130,9 @@ pub enum Command {
         /// The number of items of each such step. A saga that has started already retains its own.
         items: Vec<u32>,
     },
-    /// The function of a call has begun. A [rate](super::PlanStep::rate) counts the call from now on, and without this command from
-    /// its answer on.
+    /// The function of a call has begun. This command is optional, and is for calls that had to wait, for example
+    /// for a thread. The call's timeout starts again. A [rate](super::PlanStep::rate) counts the call from now
+    /// on, and without this command from its answer on.
     Begun {
         /// The saga.
         saga: SagaId,
@@ -143,6 +148,33 @@ pub enum Command {
         id: RequestId,
         /// The action.
         action: HoldAction,
+    },
+    /// As [`StartWithItems`](Self::StartWithItems), but [`Notice::Accepted`] comes only once the saga has settled,
+    /// as for [`Wait`](Self::Wait).
+    Run {
+        /// Correlates the reply.
+        id: RequestId,
+        /// The application's name for this saga.
+        key: Arc<str>,
+        /// The name of the plan.
+        name: Arc<str>,
+        /// The version of the plan.
+        version: Version,
+        /// The input for every step.
+        input: Arc<[u8]>,
+        /// The number of items of each step that has items. Empty for most plans.
+        items: Vec<u32>,
+    },
+    /// As [`Get`](Self::Get), but [`Notice::Accepted`] comes only once the saga has *settled*: it has ended, or is
+    /// stuck or paused. If it has settled already, the reply comes immediately. A [held](super::Status::Held)
+    /// saga has not settled.
+    ///
+    /// A restart or a change of leader loses the request, like any other without a reply, so send it again.
+    Wait {
+        /// Correlates the reply.
+        id: RequestId,
+        /// The saga.
+        key: Arc<str>,
     },
 }
 
@@ -187,7 +219,9 @@ impl Command {
         match self {
             Self::Start { key, .. }
             | Self::StartWithItems { key, .. }
+            | Self::Run { key, .. }
             | Self::Get { key, .. }
+            | Self::Wait { key, .. }
             | Self::Cancel { key, .. }
             | Self::Signal { key, .. }
             | Self::Resolve { key, .. }
@@ -208,7 +242,9 @@ impl Command {
         match self {
             Self::Start { id, .. }
             | Self::StartWithItems { id, .. }
+            | Self::Run { id, .. }
             | Self::Get { id, .. }
+            | Self::Wait { id, .. }
             | Self::List { id, .. }
             | Self::Cancel { id, .. }
             | Self::Signal { id, .. }
@@ -327,6 +363,9 @@ pub struct Call {
 }
 
 impl Call {
+    /// The error of a step whose call got no answer within its timeout.
+    pub(crate) const TIMED_OUT: &str = "timed out";
+
     /// The [call key](Self::call_key) of the step, also during its compensation. Never send it as the idempotency key of a
     /// compensation. It has at most 40 characters: digits, `a` to `f`, and `-`. In a child, it extends the key
     /// of the parent's step by up to 3 characters.
@@ -383,14 +422,28 @@ pub enum Notice {
         /// The sagas, ascending by id.
         sagas: Vec<Arc<Workflow>>,
     },
-    /// Call a function, and send [`Call::answer`].
+    /// Call a function, and send [`Call::answer`]. If the timeout in the step's [policy](super::PlanStep::policy)
+    /// passes first, [`Abandon`](Self::Abandon) follows. The timeout starts once this notice is delivered, at
+    /// most a hundredth of its length later.
     Call(Call),
-    /// The saga has just ended, or has become stuck or paused. Not repeated after a restart.
+    /// The saga has just ended, or has become stuck or paused. A crash can lose this notice, so use it only for
+    /// monitoring. To learn the outcome of a saga, send [`Command::Run`] or [`Command::Wait`].
     Settled(Arc<Workflow>),
-    /// Send any request, such as [`Command::Tick`].
+    /// Send [`Command::Tick`].
     TimeWanted,
     /// After [`Command::Drain`]: all calls are answered, and everything is durable. A stop now interrupts no step.
     Drained,
+    /// The engine no longer waits for this call, and ignores its answer. Stop its function if that is possible.
+    ///
+    /// The outcome of the call is unknown. A retry or the compensation may follow immediately, so a function that
+    /// cannot be stopped should finish before the next one of its step starts.
+    Abandon {
+        /// The call, with the current state of its saga.
+        call: Call,
+        /// Whether its timeout has passed, which counts as a failed attempt. Otherwise the time limit of a
+        /// [drain](Command::DrainWithin) has passed, or an operator has given up a step that polls.
+        has_timed_out: bool,
+    },
 }
 
 /// Why an engine refused a command.
@@ -448,6 +501,9 @@ pub enum Refusal {
     /// The saga is a child, and its parent decides. A held child is released with its parent. A child that has done all its steps
     /// cannot be given up while its parent runs forward.
     BelongsToParent,
+    /// This [`Command::Run`] or [`Command::Wait`] no longer waits, because 64 later ones wait for the same saga.
+    /// The saga has started, and goes on.
+    TooManyWaits,
 }
 
 impl fmt::Display for Refusal {
@@ -465,6 +521,9 @@ impl fmt::Display for Refusal {
             }
             Self::InvalidKey { bytes } => {
                 return write!(f, "the key has {bytes} bytes, but must have 1 to {MAX_KEY_BYTES}");
+            }
+            Self::TooManyWaits => {
+                return write!(f, "{MAX_WAITS} later requests wait for this saga, which goes on: let callers share one request");
             }
             Self::UnknownPlan => "the saga's definition is missing or has changed: register it in that version",
             Self::UnknownKey => "no saga has this key: it was never started, or its retention has passed",

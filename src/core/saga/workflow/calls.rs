@@ -1,19 +1,21 @@
 //! The application's side of the engine's calls: decides when the user's function for a call may start, and
 //! whether its result is passed to the engine.
 //!
-//! Each call is answered at most once, either with the function's result or, after its timeout, as failed. A
-//! call is *open* until then. A blocking function cannot be stopped, so it may still be running when the
-//! engine retries or compensates the step. To keep the two from overlapping, each step of each saga has a
-//! lock, and the later call waits for it. The function of a call that is no longer open never starts.
+//! A call is *open* until it is answered, or the engine abandons it. A blocking function cannot be stopped, so it
+//! may still be running when the engine retries or compensates the step. To keep the two from overlapping, each
+//! step of each saga has a lock, and the later call waits for it. The function of a call that is no longer open
+//! never starts.
 //!
-//! The timeout counts from the moment the function begins. A call that does not get a thread within
-//! `THREAD_WAIT` is returned to the engine as `NotBegun`, which does not count as an attempt.
+//! The engine times the functions, and this table only limits the wait before a function begins. A call that
+//! does not get a thread in time is returned as `NotBegun`, which does not count as an attempt. A call that
+//! waits for an earlier function for its whole timeout fails.
 #![allow(missing_docs, clippy::must_use_candidate, reason = "only the driver and the models use it")]
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::timeouts::start_margin;
 use super::{Call, Returned};
 use crate::saga::{SagaId, StepId};
 use crate::time::Time;
@@ -40,8 +42,21 @@ pub struct CallTable {
 struct Open {
     call: Call,
     timeout: Duration,
-    deadline: Time,
+    submitted_at: Time,
+    /// When the call stops waiting for its function to begin. `None` once the function has begun.
+    deadline: Option<Time>,
     waits_for_lock: bool,
+}
+
+/// Whether a function that has got a thread may run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Beginning {
+    /// The call has expired or was abandoned, so the function must not run.
+    Closed,
+    Prompt,
+    /// The call has waited so long that the engine may have started its timeout. Send `Command::Begun`, so that
+    /// the function gets its whole time.
+    Late,
 }
 
 /// What the caller of `CallTable::end` must do now that a function has finished.
@@ -57,30 +72,34 @@ pub enum AfterCall {
 impl CallTable {
     /// The longest that a call waits for a thread. It is short because the engine must assume that the
     /// function is running meanwhile, which can delay the saga's deadline or a graceful stop.
-    pub const THREAD_WAIT: Duration = Duration::from_secs(2);
+    const THREAD_WAIT: Duration = Duration::from_secs(2);
 
     /// Adds a call. Returns `true` if it got the step's lock: the caller must then start the function, and
     /// call [`end`](Self::end) afterwards. Otherwise the call waits for an earlier function of the same step.
     #[must_use]
     pub fn submit(&mut self, call: &Call, now: Time, timeout: Duration) -> bool {
-        let wait = if self.begun.contains(&key(call)) { timeout } else { timeout.min(Self::THREAD_WAIT) };
-        let deadline = now.after(wait);
+        // Stop waiting for a thread well before the engine's timeout, which would cost an attempt.
+        let wait = if self.begun.contains(&key(call)) { timeout } else { Self::THREAD_WAIT.min(timeout / 2) };
+        let deadline = Some(now.after(wait));
         let has_lock = self.locked.insert(key(call));
-        self.open
-            .insert(key(call), Open { call: call.clone(), timeout, deadline, waits_for_lock: !has_lock });
+        let open =
+            Open { call: call.clone(), timeout, submitted_at: now, deadline, waits_for_lock: !has_lock };
+        self.open.insert(key(call), open);
         has_lock
     }
 
-    /// Call this when the function of `call` has got a thread. Returns `false` if the call has expired or was
-    /// cancelled meanwhile, so that the function must not run. Otherwise the call's timeout starts now.
+    /// Call this when the function of `call` has got a thread.
     #[must_use]
-    pub fn begin(&mut self, call: &Call, now: Time) -> bool {
+    pub fn begin(&mut self, call: &Call, now: Time) -> Beginning {
         let is_open = self.is_open(call);
-        if let Some(open) = self.open.get_mut(&key(call)).filter(|_| is_open) {
-            open.deadline = now.after(open.timeout);
-            self.begun.insert(key(call));
+        let Some(open) = self.open.get_mut(&key(call)).filter(|_| is_open) else { return Beginning::Closed };
+        open.deadline = None;
+        self.begun.insert(key(call));
+        if now.since(open.submitted_at) > start_margin(open.timeout) {
+            Beginning::Late
+        } else {
+            Beginning::Prompt
         }
-        is_open
     }
 
     /// Whether the call still needs an answer. Otherwise its function must not begin, and may be dropped.
@@ -113,14 +132,20 @@ impl CallTable {
     }
 
     pub fn next_deadline(&self) -> Option<Time> {
-        self.open.values().map(|open| open.deadline).min()
+        self.open.values().filter_map(|open| open.deadline).min()
     }
 
-    /// Removes the calls that have timed out, and returns an answer for each. Their steps stay locked until
-    /// `end`, because the functions may still be running.
+    /// When the open call of the same step as `call` stops waiting for its function to begin.
+    pub fn deadline(&self, call: &Call) -> Option<Time> {
+        self.open.get(&key(call))?.deadline
+    }
+
+    /// Removes the calls whose function has not begun in time, and returns an answer for each. Their steps stay
+    /// locked until `end`, because a function is still queued or running.
     pub fn expire(&mut self, now: Time) -> Vec<(Call, Returned)> {
+        let is_late = |open: &Open| open.deadline.is_some_and(|at| at <= now);
         let late: Vec<Key> =
-            self.open.iter().filter(|(_, open)| open.deadline <= now).map(|(key, _)| *key).collect();
+            self.open.iter().filter(|(_, open)| is_late(open)).map(|(key, _)| *key).collect();
         let answer = |open: Open| {
             if !self.begun.contains(&key(&open.call)) {
                 return (
@@ -128,11 +153,15 @@ impl CallTable {
                     Returned::NotBegun("waits for a thread: other functions occupy all".into()),
                 );
             }
-            let reason =
-                if open.waits_for_lock { "timed out: an earlier call is still running" } else { "timed out" };
-            (open.call, Returned::Failed(reason.into()))
+            (open.call, Returned::Failed("timed out: an earlier call is still running".into()))
         };
         late.iter().filter_map(|key| self.open.remove(key)).map(answer).collect()
+    }
+
+    /// Handles `Notice::Abandon`. Returns whether the call was open. Its step stays locked until `end`, because
+    /// the function may still be running.
+    pub fn abandon(&mut self, call: &Call) -> bool {
+        self.is_open(call) && self.open.remove(&key(call)).is_some()
     }
 
     /// Drops all open calls, because the engine no longer waits for them, for example after it has lost the

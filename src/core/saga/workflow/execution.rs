@@ -8,9 +8,11 @@ use alloc::vec::Vec;
 use super::decide::Due;
 use super::lanes::Waiting;
 use super::request::NewSaga;
-use super::{Call, Drain, Engine, Event, Notice, Plan, Returned, WallTime, Work, Workflow};
+use super::timeouts::CallTimeout;
+use super::{Call, Drain, Engine, Event, Notice, Plan, PlanStep, Returned, WallTime, Work, Workflow};
 use crate::machine::Context;
 use crate::saga::{Action, Event as Progress, Kind, SagaId, StepId, StepSet};
+use crate::time::Time;
 use crate::versions::{ADAPTIVE_LEVEL, CHILDREN_LEVEL};
 
 /// The most alarms that we handle during one request, so that the event loop is not blocked for long.
@@ -108,7 +110,9 @@ impl Engine {
         } else {
             self.troubled.remove(&id);
         }
-        let alarm = match saga.state.ended_at {
+        let ended_at = saga.state.ended_at;
+        self.answer_waits(id, cx);
+        let alarm = match ended_at {
             Some(at) => self.begin_retention(id, at),
             None => self.queue_due_steps(id),
         };
@@ -192,8 +196,10 @@ impl Engine {
             // Record the call before we make it: `notify` holds the call back until this record is durable.
             // After a crash we therefore know which steps may have had an effect.
             self.record(id, Event::Called(step), cx);
-            self.lanes.begin(lane, waiting, now);
-            let Some(saga) = self.sagas.get(&id).map(|saga| Arc::clone(&saga.state)) else { continue };
+            let Some((saga, plan)) = self.planned(id) else { continue };
+            let saga = Arc::clone(saga);
+            let timeout = plan.step(step).map(PlanStep::timeout).unwrap_or_default();
+            self.lanes.begin(lane, waiting, CallTimeout::new(timeout, cx.now()), now);
             let (action, number) = (saga.progress.direction(), saga.step(step).map_or(0, |step| step.calls));
             cx.notify(Notice::Call(Call { saga, step, action, number }));
         }
@@ -213,16 +219,19 @@ impl Engine {
     /// recorded as running, the next start would take that for a crash and count a restart against each.
     pub(super) fn withdraw_running_calls(&mut self, cx: &mut impl Context<Self>) {
         for (id, step) in self.lanes.running().collect::<Vec<_>>() {
+            let has_timed_out = false;
+            self.abandon_call((id, step), has_timed_out, cx);
             self.lanes.end((id, step), self.clock.now);
             self.withdraw((id, step), Withdrawal::Stopped, cx);
             self.advance(id, cx);
         }
     }
 
-    pub(super) fn on_begun(&mut self, id: SagaId, step: StepId, number: u32) {
+    pub(super) fn on_begun(&mut self, id: SagaId, step: StepId, number: u32, now: Time) {
         if self.sagas.get(&id).and_then(|saga| saga.state.step(step)).is_some_and(|step| step.calls == number)
         {
             self.lanes.date((id, step), self.clock.now);
+            self.lanes.restart_timeout((id, step), now);
         }
     }
 

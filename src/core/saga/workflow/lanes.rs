@@ -32,8 +32,10 @@ use alloc::sync::Arc;
 use core::time::Duration;
 
 use super::queue::{CallClass, CallQueue};
+use super::timeouts::CallTimeout;
 use super::{CallRate, Config, WallTime, Workflow};
 use crate::saga::{Cause, SagaId, StepId};
+use crate::time::Time;
 
 /// The most suspects (steps that may be crashing the process) on probation at a time. The next crash then
 /// counts a restart against only these, and not against the suspects that are still queued.
@@ -86,8 +88,11 @@ pub(super) struct Lanes {
     /// The round-robin order of the lanes that have a step waiting. The lane that was served last is at the
     /// back.
     turns: VecDeque<LaneId>,
-    /// The calls that are running, each with its lane.
-    running: BTreeMap<Key, LaneId>,
+    /// The calls that are running, each with its lane and its timeout.
+    running: BTreeMap<Key, (LaneId, CallTimeout)>,
+    /// When to look at the timeouts in `running` again. `None` if no call is running. We do not raise it when
+    /// a call is answered, because that would take a search, and would set the timer again for each answer.
+    pub(super) next_timeout: Option<Time>,
     /// The number of lanes with at least one running call.
     busy_lanes: usize,
     probations: BTreeMap<Key, Probation>,
@@ -198,6 +203,19 @@ impl Lanes {
         self.running.keys().copied()
     }
 
+    pub(super) fn timeouts(&self) -> impl Iterator<Item = (Key, &CallTimeout)> {
+        self.running.iter().map(|(key, (_, timeout))| (*key, timeout))
+    }
+
+    pub(super) fn timeouts_mut(&mut self) -> impl Iterator<Item = &mut CallTimeout> {
+        self.running.values_mut().map(|(_, timeout)| timeout)
+    }
+
+    /// Starts the timeout of a call again. That can only postpone it, so `next_timeout` stays valid.
+    pub(super) fn restart_timeout(&mut self, key: Key, now: Time) {
+        self.running.entry(key).and_modify(|(_, timeout)| timeout.start(now));
+    }
+
     pub(super) fn waiting(&self) -> impl Iterator<Item = Key> {
         let lanes = self.turns.iter().filter_map(|id| self.lanes.get(id));
         lanes.flat_map(|lane| lane.queue.keys())
@@ -282,14 +300,15 @@ impl Lanes {
         Some((id, waiting))
     }
 
-    pub(super) fn begin(&mut self, id: LaneId, waiting: Waiting, now: WallTime) {
+    pub(super) fn begin(&mut self, id: LaneId, waiting: Waiting, timeout: CallTimeout, now: WallTime) {
         let Some(lane) = self.lanes.get_mut(&id) else { return };
         self.busy_lanes += usize::from(lane.calls == 0);
         lane.calls = lane.calls.saturating_add(1);
         if lane.rate.is_some() {
             lane.undated.insert(waiting.key);
         }
-        self.running.insert(waiting.key, id);
+        self.running.insert(waiting.key, (id, timeout));
+        self.next_timeout = Some(self.next_timeout.map_or(timeout.due_at(), |at| at.min(timeout.due_at())));
         if let Some(probation) = waiting.probation(now) {
             self.probations.insert(waiting.key, probation);
         }
@@ -298,7 +317,7 @@ impl Lanes {
     /// Notes that the function of a call has begun, at the latest at `now`. The rate limit counts the call
     /// from that time.
     pub(super) fn date(&mut self, key: Key, now: WallTime) {
-        let Some(lane) = self.running.get(&key).and_then(|id| self.lanes.get_mut(id)) else { return };
+        let Some(lane) = self.running.get(&key).and_then(|(id, _)| self.lanes.get_mut(id)) else { return };
         if lane.undated.remove(&key) {
             lane.recent.push_back(now);
         }
@@ -310,9 +329,12 @@ impl Lanes {
     pub(super) fn end(&mut self, key: Key, now: WallTime) {
         self.date(key, now);
         self.probations.remove(&key);
-        if let Some(lane) = self.running.remove(&key).and_then(|id| self.lanes.get_mut(&id)) {
+        if let Some(lane) = self.running.remove(&key).and_then(|(id, _)| self.lanes.get_mut(&id)) {
             lane.calls = lane.calls.saturating_sub(1);
             self.busy_lanes = self.busy_lanes.saturating_sub(usize::from(lane.calls == 0));
+        }
+        if self.running.is_empty() {
+            self.next_timeout = None;
         }
     }
 

@@ -82,6 +82,11 @@ pub struct PlanStep {
 }
 
 impl PlanStep {
+    /// How long a call may take. We use the upper end of the policy's range.
+    pub(super) fn timeout(&self) -> Duration {
+        self.policy.timeout.at(u32::MAX)
+    }
+
     /// A step with the default policy.
     #[must_use]
     pub fn new(name: &str, kind: Kind, work: Work, after: Vec<StepId>) -> Self {

@@ -90,7 +90,7 @@ impl Engine {
         self.journal.append_events(events.map(|event| Entry::Event(id, event)), cx);
     }
 
-    /// Makes the step `name` stuck if it is polling, so that an operator can give it up. Only its function
+    /// Gives up the step `name` for an operator if it is polling, although it is not stuck. Only its function
     /// could otherwise end the wait of a pivot, a later step or a compensation.
     pub(super) fn stop_polling(&mut self, key: &str, name: &str, cx: &mut impl Context<Self>) {
         let Some(&id) = self.keys.get(key) else { return };
@@ -98,10 +98,14 @@ impl Engine {
         self.advance(id, cx);
         let Some(step) = self.polling_step(id, name) else { return };
         if self.sagas.get(&id).and_then(|saga| saga.state.step(step)?.running).is_some() {
+            let has_timed_out = false;
+            self.abandon_call((id, step), has_timed_out, cx);
             self.lanes.end((id, step), self.clock.now);
             self.interrupt(id, step, cx);
         }
         self.record(id, Event::Progress(Progress::Stuck(step)), cx);
+        // Do not advance the saga in between, or a waiting caller would be told that it is stuck.
+        self.record(id, Event::GivenUp(step), cx);
     }
 
     /// The step `name`, if it is pausing, waits for a retry, or is running again after a pause.

@@ -339,6 +339,9 @@ impl Engine {
         if self.resumed && self.sagas.iter().any(is_missing) {
             return Err("a saga needs an operator, but is not listed");
         }
+        if self.waits.keys().any(|id| self.sagas.get(id).is_none_or(Retained::has_settled)) {
+            return Err("a request waits for a saga that has settled");
+        }
         if self.keys.len() != self.sagas.len() || self.alarms.len() > self.sagas.len() {
             return Err("a key or an alarm has no saga");
         }

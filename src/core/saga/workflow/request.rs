@@ -44,6 +44,7 @@ impl Engine {
 
     fn execute(&mut self, command: Command, cx: &mut impl Context<Self>) {
         let now = self.clock.now;
+        let waits = matches!(command, Command::Run { .. } | Command::Wait { .. });
         let (id, outcome) = match command {
             Command::Start { id, key, name, version, input } => {
                 return self.execute(
@@ -51,12 +52,13 @@ impl Engine {
                     cx,
                 );
             }
-            Command::StartWithItems { id, key, name, version, input, items } => match self.saga_of(&key) {
+            Command::StartWithItems { id, key, name, version, input, items }
+            | Command::Run { id, key, name, version, input, items } => match self.saga_of(&key) {
                 Some(saga) if saga.outline.name == name && saga.progress.input == input => (id, Ok(saga.id)),
                 Some(saga) => return cx.notify(Notice::Conflict { id, saga: Arc::clone(saga) }),
                 None => (id, self.start(key, NewSaga { name, version, input, items }, cx)),
             },
-            Command::Get { id, key } => {
+            Command::Get { id, key } | Command::Wait { id, key } => {
                 (id, self.saga_of(&key).map(|saga| saga.id).ok_or(Refusal::UnknownKey))
             }
             Command::Cancel { id, key } if self.is_held_forward(&key) => (id, Err(Refusal::Held)),
@@ -100,8 +102,8 @@ impl Engine {
             Command::Answer { saga, step, number, returned } => {
                 return self.on_answer((saga, step, number), returned, now, cx);
             }
-            Command::Begun { saga, step, number } => return self.on_begun(saga, step, number),
-            Command::Tick => return,
+            Command::Begun { saga, step, number } => return self.on_begun(saga, step, number, cx.now()),
+            Command::Tick => return self.time_calls(cx),
             Command::Drain => {
                 self.drain = Drain::AwaitsCalls { until: None };
                 return;
@@ -111,7 +113,11 @@ impl Engine {
                 return;
             }
         };
-        self.reply(id, outcome, cx);
+        if waits {
+            self.reply_when_settled(id, outcome, cx);
+        } else {
+            self.reply(id, outcome, cx);
+        }
     }
 
     pub(super) fn reply(&self, id: RequestId, outcome: Result<SagaId, Refusal>, cx: &mut impl Context<Self>) {

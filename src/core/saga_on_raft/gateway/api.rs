@@ -57,6 +57,7 @@ pub enum Request {
 }
 
 /// A caller's request for the leader's engine. Its command must have a request id; otherwise it is dropped.
+/// It must not be `Run` or `Wait`: set `awaits` instead.
 #[derive(Clone, Debug)]
 pub struct Submission {
     pub request: workflow::Request,

@@ -156,7 +156,8 @@ impl Gateway {
 }
 
 /// The request id in `command`. `None` for commands without one, such as answers to calls, which must never
-/// be forwarded from another node.
+/// be forwarded from another node. Also `None` for `Run` and `Wait`: older releases cannot decode them, so a
+/// gateway waits through `Message::Ask::awaits` instead.
 const fn id_of(command: &mut Command) -> Option<&mut RequestId> {
     match command {
         Command::Start { id, .. }
@@ -167,7 +168,9 @@ const fn id_of(command: &mut Command) -> Option<&mut RequestId> {
         | Command::Signal { id, .. }
         | Command::Resolve { id, .. }
         | Command::Reconcile { id, .. } => Some(id),
-        Command::Begun { .. }
+        Command::Run { .. }
+        | Command::Wait { .. }
+        | Command::Begun { .. }
         | Command::Answer { .. }
         | Command::Tick
         | Command::Drain

@@ -21,7 +21,7 @@ use crate::on_raft::Notice;
 use crate::raft::{Index, Term};
 use crate::saga::workflow::lanes::LaneId;
 use crate::saga::workflow::succession::SurvivedCall;
-use crate::saga::workflow::{self, Command};
+use crate::saga::workflow::{self, Call, Command, Returned};
 use crate::saga::{SagaId, StepId};
 use crate::time::Time;
 
@@ -96,6 +96,16 @@ impl Gateway {
             self.survival.answered.push_back((index, (*saga, *step, callee.1)));
             self.note_result(key, callee, returned, now);
             self.seize_opportunity(key, now);
+        }
+    }
+
+    /// Notes the calls that the engine is about to fail at a `Tick`, as if the application had answered them.
+    /// `Notice::Abandon` would come too late for a yield, because the engine makes its next calls in the same step.
+    pub(super) fn follow_timeouts(&mut self, now: Time) {
+        let expired = self.replica().machine().map(|engine| engine.expired_calls(now));
+        for (saga, step, number) in expired.unwrap_or_default() {
+            let returned = Returned::Failed(Call::TIMED_OUT.into());
+            self.follow_answer(&Command::Answer { saga, step, number, returned }, now);
         }
     }
 

@@ -20,9 +20,10 @@ impl<I: Value> Saga<I> {
     /// when the function begins. But a call may also wait for a blocking function that has timed out in the
     /// same step of the same saga. That wait counts as an attempt.
     ///
-    /// Hung blocking functions may occupy all threads of a step. A further call then waits up to 2 s for a thread, and returns to
-    /// the queue if it gets none. During each such wait, the engine must assume that the function is running. That matters for a
-    /// pivot, which cannot be undone: `cancel` is refused during the wait, and the saga's deadline takes effect up to 2 s late.
+    /// Hung blocking functions may occupy all threads of a step. A further call then waits for a thread for half
+    /// of its timeout, but at most 2 s, and returns to the queue if it gets none. During each such wait, the
+    /// engine must assume that the function is running. That matters for a pivot, which cannot be undone:
+    /// `cancel` is refused during the wait, and the saga's deadline takes effect up to 2 s late.
     #[must_use]
     pub fn concurrency(self, calls: usize) -> Self {
         self.change_last("concurrency", |step| step.concurrency = Some(calls))
