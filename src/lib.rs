@@ -331,6 +331,10 @@ mod manual {
     #[doc = include_str!("../docs/guides/disk.md")]
     mod disk {}
 
+    #[cfg(all(feature = "raft", feature = "driver"))]
+    #[doc = include_str!("../docs/embed/database.md")]
+    mod database {}
+
     #[cfg(all(feature = "raft", feature = "driver-tls"))]
     #[doc = include_str!("../docs/operate/network.md")]
     mod network {}

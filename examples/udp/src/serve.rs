@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use quorate::id::RequestId;
 use quorate::node::{WireAction, WireNode};
 use quorate::replicated::Notice;
-use quorate::replicated::readiness::WatchedReplica;
+use quorate::replicated::Replica;
 use quorate::time::Time;
 use quorate::wire::frame::MAGIC;
 
@@ -21,7 +21,7 @@ const QUEUE: usize = 256;
 
 /// Runs `node` until its store fails or its replica halts.
 pub(crate) fn serve(
-    mut node: WireNode<WatchedReplica<Lines>, SocketAddr>,
+    mut node: WireNode<Replica<Lines>, SocketAddr>,
     mut store: Disk,
     socket: &UdpSocket,
 ) -> Result<(), Box<dyn Error>> {

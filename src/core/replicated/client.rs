@@ -65,7 +65,7 @@
 //! ```
 //!
 //! # The node's side
-//! - Send a keep-alive several times a second, but only while the replica [is ready](super::readiness). That lets
+//! - Send a keep-alive several times a second, but only while the replica [is ready](super::Replica::is_ready). That lets
 //!   the caller distinguish a slow node from one that is frozen, cut off or removed.
 //! - Answer each request, or close the connection. Give each request an id of your own before you pass it on,
 //!   because the ids of two callers may be equal.

@@ -6,14 +6,13 @@ use quorate::durable::{Image, Recover};
 use quorate::id::{LogId, NodeId, RequestId};
 use quorate::machine::Machine;
 use quorate::raft::{self, Index};
-use quorate::replicated::readiness::{Condition, WatchedReplica};
-use quorate::replicated::{Config, Halt, Member, Message, Request};
+use quorate::replicated::{Condition, Config, Halt, Member, Message, Replica, Request};
 
 use crate::fixture::MTU;
 use crate::links::{CLUSTER, MILLISECOND, Path, SECOND, Sites};
 use crate::service::Values;
 
-type Watched = Sites<WatchedReplica<Values>>;
+type Watched = Sites<Replica<Values>>;
 
 fn cluster(voters: usize) -> Watched {
     cluster_with(voters, |_| {})
@@ -35,7 +34,7 @@ fn ready_cluster_with(configure: fn(&mut Config)) -> (Watched, usize, usize) {
     let mut sites = cluster_with(3, configure);
     sites.run(3 * SECOND);
     assert!((0..3).all(|at| sites.machine(at).is_ready()));
-    let leader = (0..3).find(|at| sites.machine(*at).replica().raft().is_leader()).unwrap();
+    let leader = (0..3).find(|at| sites.machine(*at).raft().is_leader()).unwrap();
     (sites, leader, (leader + 1) % 3)
 }
 
@@ -46,7 +45,7 @@ fn write(sites: &mut Watched, at: usize) {
 }
 
 fn applied(sites: &Watched, at: usize) -> Index {
-    sites.machine(at).replica().applied()
+    sites.machine(at).applied()
 }
 
 #[test]
@@ -64,7 +63,7 @@ fn a_first_start_names_the_missing_voter() {
     sites.run(3 * SECOND);
     let condition = sites.machine(0).condition();
     assert!(
-        matches!(condition, Condition::Registering { missing, .. } if *missing == [NodeId(2)]),
+        matches!(&condition, Condition::Registering { missing, .. } if *missing == [NodeId(2)]),
         "{condition}"
     );
 }
@@ -85,7 +84,7 @@ fn an_isolated_replica_is_not_ready_until_it_returns() {
     for isolated in [follower, leader] {
         sites.set_paths_of(isolated, Path { loss_per_mille: 1000, ..Path::NEAR });
         sites.run(3 * SECOND);
-        assert_eq!(*sites.machine(isolated).condition(), Condition::NoLeader);
+        assert_eq!(sites.machine(isolated).condition(), Condition::NoLeader);
         sites.set_paths(Path::NEAR);
         sites.run(3 * SECOND);
         assert!(sites.machine(isolated).is_ready());
@@ -104,8 +103,8 @@ fn a_restarted_replica_is_ready_only_with_what_it_missed() {
         sites.run(MILLISECOND);
         if applied(&sites, follower) < missed {
             let condition = sites.machine(follower).condition();
-            assert_ne!(*condition, Condition::Ready);
-            knew_the_goal |= matches!(condition, Condition::CatchingUp(it) if it.total >= Some(missed.0));
+            assert_ne!(condition, Condition::Ready);
+            knew_the_goal |= matches!(&condition, Condition::CatchingUp(it) if it.total >= Some(missed.0));
         }
     }
     assert!(knew_the_goal);
@@ -182,7 +181,7 @@ fn a_replica_with_a_full_disk_is_not_ready_until_it_grows() {
         sites.request(leader, Request::Write { id: RequestId(0), command, number: None });
         sites.run(10 * MILLISECOND);
     }
-    assert_eq!(*sites.machine(follower).condition(), Condition::DiskFull);
+    assert_eq!(sites.machine(follower).condition(), Condition::DiskFull);
     sites.sites[follower].capacity = Some(1 << 30);
     sites.run(15 * SECOND);
     assert!(sites.machine(follower).is_ready());
@@ -192,7 +191,7 @@ fn a_replica_with_a_full_disk_is_not_ready_until_it_grows() {
 fn a_replica_admits_no_message_before_it_is_registered() {
     let config = Config::new(raft::Config::new(CLUSTER, (0..3).map(NodeId)));
     let member = Member { me: NodeId(0), config: config.into() };
-    let mut replica = WatchedReplica::<Values>::recover(member, &Image::default(), 0).unwrap();
+    let mut replica = Replica::<Values>::recover(member, &Image::default(), 0).unwrap();
     assert!(!replica.admit_message(NodeId(1), None, &Message::Room(0)));
 }
 
@@ -206,6 +205,6 @@ fn a_halted_replica_is_stopped() {
     sites.start(0);
     sites.request(0, Request::Damaged { log: LogId(0), index: 2 });
     sites.run(SECOND);
-    assert_eq!(sites.machine(0).replica().halt(), Some(Halt::Damaged(Index(2))));
-    assert_eq!(*sites.machine(0).condition(), Condition::Stopped);
+    assert_eq!(sites.machine(0).halt(), Some(Halt::Damaged(Index(2))));
+    assert_eq!(sites.machine(0).condition(), Condition::Stopped);
 }

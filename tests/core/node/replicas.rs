@@ -6,7 +6,7 @@ use quorate::durable::Image;
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::node::{WireNode, WireStartError};
 use quorate::raft::{self, ChangeError, MemberChange};
-use quorate::replicated::backup::{BackupStep, BackupWriter, NewCluster, Restoration, RestorationStep};
+use quorate::replicated::backup::{BackupStep, NewCluster, Restoration, RestorationStep};
 use quorate::replicated::{Cause, Config, Error, Member, Notice, Operation, Replica, Request};
 use quorate::testing::Cluster;
 
@@ -151,7 +151,7 @@ fn the_chunks_of_a_restored_snapshot_fit_into_messages() {
     let (mut net, leader) = group(Carrier::Datagrams, |_| {});
     (0..30).for_each(|_| write(&mut net, leader, 1000).unwrap());
     let replica = net.host(leader).node.machine();
-    let mut backup = BackupWriter::new(replica, MINUTE).unwrap();
+    let mut backup = quorate_core::internal::replicated::back_up_unread(replica, MINUTE).unwrap();
     let founder = Member { me: ONE, config: Config::new(raft::Config::new(ClusterId(2), [ONE])).into() };
     let limit = options(ONE).max_message_bytes();
     let cluster = NewCluster::new(founder, &Image::default(), raft::StoreId(9), MINUTE, limit).unwrap();
@@ -189,7 +189,7 @@ fn recovered_store(lines: usize) -> Image<raft::Cell, raft::Entry<Operation>> {
     let mut store = Image::default();
     let limit = options(ONE).max_message_bytes();
     let cluster = NewCluster::new(alone(ClusterId(1)), &store, raft::StoreId(9), MINUTE, limit).unwrap();
-    let mut restoration = Restoration::from_survivor(cluster, Lines::default(), old.disk(ONE)).unwrap();
+    let mut restoration = Restoration::from_survivor(cluster, Lines::default(), old.disk(ONE));
     loop {
         match restoration.next_step().unwrap() {
             RestorationStep::Write(records) => records.into_iter().for_each(|it| store.apply(it).unwrap()),
