@@ -10,6 +10,7 @@
 //! | from `ALL_ROWS_LEVEL` on | all | `all_rows.rs` |
 
 mod all_rows;
+mod conflicts;
 mod keys;
 mod sample;
 mod table;
@@ -56,7 +57,7 @@ impl Digest {
         self.covers_all_rows
     }
 
-    /// The observer that a command must tell about its failed statements and its migrations. There is none
+    /// The observer that a command must tell about its statements and its migrations. There is none
     /// below `ALL_ROWS_LEVEL`.
     pub(crate) fn all_rows(&self) -> Option<&AllRows> {
         self.covers_all_rows.then_some(&self.all_rows)

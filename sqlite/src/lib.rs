@@ -104,8 +104,7 @@
 //!
 //! - It omits virtual tables, and does not search the files for corruption. So a corrupt value shows only once a
 //!   command changes its row, or copies it into another.
-//! - It omits two side effects: the rows that `REPLACE` removes to make way for its own, and the writes of a
-//!   trigger whose statement ends with `FAIL` before it has changed a row itself.
+//! - It omits the writes of a trigger whose statement ends with `FAIL` before it has changed a row itself.
 //! - Below level 3 of the cluster, it covers only 64 rows of each command, and neither `WITHOUT ROWID` tables
 //!   nor migrations.
 //!

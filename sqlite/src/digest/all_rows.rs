@@ -5,11 +5,9 @@
 //! the rows, nor on the values that a row had in between.
 //!
 //! SQLite's update hook reports rowids. It is not called for `WITHOUT ROWID` tables, so those get temporary
-//! triggers, which report the primary key. The pre-update hook would serve both kinds, but `rusqlite` offers it
-//! only through bindgen, so every user would need libclang to build this package.
-//!
-//! Neither way reports a row that `REPLACE` removes because of another unique column. We hash the row that
-//! replaces it.
+//! triggers, which report the primary key. Other triggers report the former rowid of a row whose rowid changes,
+//! and the rows that `REPLACE` removes (`conflicts.rs`). The pre-update hook would report all of these, but
+//! `rusqlite` offers it only through bindgen, so every user would need libclang to build this package.
 
 use std::sync::{Arc, Mutex};
 
@@ -17,13 +15,14 @@ use rusqlite::Connection;
 use rusqlite::functions::FunctionFlags;
 use rusqlite::types::{Null, ValueRef};
 
+use super::conflicts::may_replace;
 use super::keys::Keys;
-use super::table::{NOTE_FUNCTION, Table};
+use super::table::{MAY_REPLACE_FUNCTION, NOTE_FUNCTION, Table};
 use super::{quoted, table_names};
 use crate::lock;
 
-/// The state that the writer shares with its update hook and with the function that our triggers call. A query
-/// calls neither, so we may hold the lock while we read rows.
+/// The state that the writer shares with its update hook and with the functions that our triggers call. A
+/// query calls none of them, so we may hold the lock while we read rows.
 #[derive(Clone)]
 pub(crate) struct AllRows {
     changes: Arc<Mutex<Changes>>,
@@ -37,6 +36,9 @@ struct Changes {
     keys: Keys,
     /// The sum over the rows of this command that we have already read.
     sum: u64,
+    /// Whether a constraint or a trigger may use `REPLACE`, so that any statement can remove rows.
+    schema_may_replace: bool,
+    statement_may_replace: bool,
 }
 
 impl AllRows {
@@ -49,6 +51,10 @@ impl AllRows {
             let table = arguments.get::<u32>(0)? as usize;
             lock(&shared).keys.push(table, (1..arguments.len()).map(|index| arguments.get_raw(index)));
             Ok(Null)
+        })?;
+        let shared = Arc::clone(&changes);
+        connection.create_scalar_function(MAY_REPLACE_FUNCTION, 0, flags, move |_| {
+            Ok(lock(&shared).statement_may_replace)
         })?;
         Ok(Self { changes, has_predecessor })
     }
@@ -67,7 +73,12 @@ impl AllRows {
             table.create_triggers(connection, tables.len())?;
             tables.push(table);
         }
-        lock(&self.changes).tables = tables;
+        let query = "SELECT sql FROM sqlite_schema WHERE type IN ('table', 'trigger')";
+        let schema: Vec<String> =
+            connection.prepare(query)?.query_map([], |row| row.get(0))?.collect::<Result<_, _>>()?;
+        let mut changes = lock(&self.changes);
+        changes.tables = tables;
+        changes.schema_may_replace = schema.iter().any(|sql| may_replace(sql));
         Ok(())
     }
 
@@ -97,9 +108,11 @@ impl AllRows {
         changes.keys.push(table, key);
     }
 
-    /// How many changes we have noted, for [`forget_since`](Self::forget_since).
-    pub(crate) fn position(&self) -> usize {
-        lock(&self.changes).keys.len()
+    /// Returns how many changes we have noted, for [`forget_since`](Self::forget_since).
+    pub(crate) fn begin_statement(&self, sql: &str) -> usize {
+        let mut changes = lock(&self.changes);
+        changes.statement_may_replace = changes.schema_may_replace || may_replace(sql);
+        changes.keys.len()
     }
 
     /// Forgets the changes of a statement that SQLite has rolled back. Which rows the statement had reached
@@ -131,7 +144,7 @@ impl AllRows {
 
     /// Reads the rows whose keys we have noted, and returns the sum of the command so far.
     pub(super) fn sum(&self, connection: &Connection) -> rusqlite::Result<u64> {
-        let Changes { tables, keys, sum } = &mut *lock(&self.changes);
+        let Changes { tables, keys, sum, .. } = &mut *lock(&self.changes);
         std::mem::take(keys).for_each_distinct(|table, key| {
             *sum = sum.wrapping_add(tables[table].hash_row(connection, key)?);
             Ok(())

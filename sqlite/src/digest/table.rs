@@ -3,11 +3,13 @@
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, params_from_iter};
 
-use super::{Hash, quoted};
+use super::{Hash, conflicts, quoted};
 use crate::foreign_keys::pragma_rows;
 
 /// Our triggers call this function with the index of their table, and then the key of a changed row.
 pub(super) const NOTE_FUNCTION: &str = "quorate_note";
+/// Tells our triggers whether the running statement can remove rows by `REPLACE`.
+pub(super) const MAY_REPLACE_FUNCTION: &str = "quorate_may_replace";
 /// A column may have any of these names, and then hides the rowid.
 const ROWID_NAMES: [&str; 3] = ["_rowid_", "rowid", "oid"];
 /// SQLite limits the arguments of a function, and the depth of an expression. This is far below both limits.
@@ -18,6 +20,7 @@ const VIRTUAL_COLUMN: u32 = 2;
 pub(super) struct Table {
     name: String,
     has_rowid: bool,
+    columns: Vec<Column>,
     /// The quoted columns that identify a row. It is empty if we cannot look a row up, because columns hide the
     /// rowid or the primary key is too wide. We then read the whole table whenever it changes.
     key: Vec<String>,
@@ -25,10 +28,24 @@ pub(super) struct Table {
     select_by_key: String,
 }
 
+pub(super) struct Column {
+    pub(super) name: String,
+    /// The SQL of the default of a `NOT NULL` column, which `REPLACE` stores instead of a null.
+    pub(super) replacement_for_null: Option<String>,
+    is_in_primary_key: bool,
+    is_virtual: bool,
+}
+
 impl Table {
     pub(super) fn read(connection: &Connection, name: String) -> rusqlite::Result<Self> {
-        let columns: Vec<(String, u32)> =
-            pragma_rows(connection, "table_xinfo", &name, |row| Ok((row.get("name")?, row.get("hidden")?)))?;
+        let columns = pragma_rows(connection, "table_xinfo", &name, |row| {
+            Ok(Column {
+                name: row.get("name")?,
+                replacement_for_null: if row.get("notnull")? { row.get("dflt_value")? } else { None },
+                is_in_primary_key: row.get("pk")?,
+                is_virtual: row.get::<_, u32>("hidden")? == VIRTUAL_COLUMN,
+            })
+        })?;
         // Given a table, this pragma describes the primary key of a `WITHOUT ROWID` table, and nothing for others.
         let primary_key = pragma_rows(connection, "index_xinfo", &name, |row| {
             row.get::<_, bool>("key")?.then(|| Ok((row.get("name")?, row.get("coll")?))).transpose()
@@ -36,7 +53,7 @@ impl Table {
         let mut key: Vec<(String, String)> = primary_key.into_iter().flatten().collect();
         let has_rowid = key.is_empty();
         if has_rowid {
-            let is_free = |alias: &&str| !columns.iter().any(|(name, _)| name.eq_ignore_ascii_case(alias));
+            let is_free = |alias: &&str| !columns.iter().any(|it| it.name.eq_ignore_ascii_case(alias));
             key.extend(
                 ROWID_NAMES.into_iter().find(is_free).map(|alias| (alias.to_owned(), "BINARY".to_owned())),
             );
@@ -45,8 +62,8 @@ impl Table {
         }
 
         // Virtual columns follow from the others, and computing one can fail.
-        let stored = columns.iter().filter(|(_, hidden)| *hidden != VIRTUAL_COLUMN);
-        let stored: Vec<_> = stored.map(|(name, _)| format!("quorate_row.{}", quoted(name))).collect();
+        let stored = columns.iter().filter(|column| !column.is_virtual);
+        let stored: Vec<_> = stored.map(|it| format!("quorate_row.{}", quoted(&it.name))).collect();
         let select_all = format!("SELECT {} FROM main.{} AS quorate_row", stored.join(", "), quoted(&name));
         // The key may have another collation than its column, and only the key's lets SQLite use the index.
         let condition = |(column, collation): &(String, String)| {
@@ -55,7 +72,7 @@ impl Table {
         let conditions: Vec<_> = key.iter().map(condition).collect();
         let select_by_key = format!("{select_all} WHERE {}", conditions.join(" AND "));
         let key = key.iter().map(|(column, _)| quoted(column)).collect();
-        Ok(Self { name, has_rowid, key, select_all, select_by_key })
+        Ok(Self { name, has_rowid, columns, key, select_all, select_by_key })
     }
 
     pub(super) fn name(&self) -> &str {
@@ -66,23 +83,40 @@ impl Table {
         !self.key.is_empty()
     }
 
-    /// Lets a `WITHOUT ROWID` table report its changes under the number `index`. SQLite runs temporary triggers
-    /// before the application's, so a `RAISE(IGNORE)` in those cannot skip ours.
+    /// Lets the table report, under the number `index`, the changes that the update hook misses. SQLite runs
+    /// temporary triggers before the application's, so a `RAISE(IGNORE)` in those cannot skip ours.
     pub(super) fn create_triggers(&self, connection: &Connection, index: usize) -> rusqlite::Result<()> {
-        if self.has_rowid {
-            return Ok(());
-        }
+        let table = quoted(&self.name);
         let note = |row: &str| {
             let key: String = self.key.iter().map(|column| format!(", {row}.{column}")).collect();
-            format!("SELECT {NOTE_FUNCTION}({index}{key});")
+            format!("SELECT {NOTE_FUNCTION}({index}{key})")
         };
-        let table = quoted(&self.name);
-        for (event, body) in
-            [("INSERT", note("new")), ("UPDATE", note("old") + &note("new")), ("DELETE", note("old"))]
-        {
+        let create = |name: &str, event: &str, condition: &str, body: &[String]| {
             connection.execute_batch(&format!(
-                "CREATE TEMP TRIGGER quorate_{index}_{event} AFTER {event} ON main.{table} BEGIN {body} END"
-            ))?;
+                "CREATE TEMP TRIGGER quorate_{index}_{name} {event} ON main.{table} {condition} BEGIN {}; END",
+                body.join("; ")
+            ))
+        };
+        if !self.has_rowid {
+            create("inserted", "AFTER INSERT", "", &[note("new")])?;
+            create("updated", "AFTER UPDATE", "", &[note("old"), note("new")])?;
+            create("deleted", "AFTER DELETE", "", &[note("old")])?;
+        }
+        if !self.has_usable_key() {
+            return Ok(());
+        }
+        if self.has_rowid {
+            // If an update changes a rowid, the hook reports only the new one.
+            let primary_key = self.columns.iter().filter(|it| it.is_in_primary_key).map(|it| it.name.as_str());
+            let names: Vec<_> = primary_key.take(1).chain(ROWID_NAMES).map(quoted).collect();
+            create("moved", &format!("AFTER UPDATE OF {}", names.join(", ")), "", &[note("old")])?;
+        }
+        let lookups = conflicts::lookups(connection, &self.name, &self.columns, self.has_rowid)?;
+        let body: Vec<_> = lookups.iter().map(|lookup| format!("{} {lookup}", note(&table))).collect();
+        if !body.is_empty() {
+            let condition = format!("WHEN {MAY_REPLACE_FUNCTION}()");
+            create("inserting", "BEFORE INSERT", &condition, &body)?;
+            create("updating", "BEFORE UPDATE", &condition, &body)?;
         }
         Ok(())
     }

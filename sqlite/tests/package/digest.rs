@@ -80,6 +80,77 @@ fn rows_of_triggers_cascades_and_or_fail_count() {
     }
 }
 
+/// In one database, the row that conflicts has been corrupted so that it does not, and stays.
+#[test]
+fn a_row_that_replace_removes_counts() {
+    let index = |definition: &str| format!("CREATE UNIQUE INDEX \"i(\" ON new {definition}");
+    let cases = [
+        ("v UNIQUE", String::new(), "'a'"),
+        ("v TEXT UNIQUE", "UPDATE new SET v = 7 WHERE k = 1".into(), "7"),
+        ("v NOT NULL DEFAULT 'a' UNIQUE", String::new(), "NULL"),
+        ("v, upper AS (upper(v)) UNIQUE", String::new(), "'A'"),
+        ("v, w DEFAULT 0", index("(w DESC, v COLLATE NOCASE)"), "'A'"),
+        ("v", index("(v) WHERE new.v != ')' -- a comment"), "'a'"),
+        ("v", index("(substr(v, 1, 1) /* , */ DESC, length(v) > 0)"), "'ab'"),
+        ("v", index("(lower(v) COLLATE RTRIM) WHERE k > 0"), "'A '"),
+    ];
+    for (columns, more, value) in cases {
+        for kind in ["", "WITHOUT ROWID"] {
+            let schema = format!(
+                "CREATE TABLE new (k INTEGER PRIMARY KEY, {columns}) {kind};
+                 INSERT INTO new (k, v) VALUES (1, 'a'), (2, 'b'); {more}"
+            );
+            for text in [
+                format!("REPLACE INTO new (k, v) VALUES (3, {value})"),
+                format!("update or replace new SET v = {value} WHERE k = 2"),
+            ] {
+                let corruption = "UPDATE new SET v = 'x' WHERE k = 1";
+                assert!(reveals(&schema, corruption, &query(&text)), "{schema}: {text}");
+                assert!(!reveals(&schema, "", &query(&text)), "{schema}: {text}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_row_that_the_schema_replaces_counts_as_deleted() {
+    for schema in [
+        "CREATE TABLE t (k PRIMARY KEY, v UNIQUE ON CONFLICT REPLACE)",
+        "CREATE TABLE t (k PRIMARY KEY, v UNIQUE);
+         CREATE TRIGGER evict BEFORE INSERT ON t BEGIN REPLACE INTO t VALUES (new.k, new.v); SELECT RAISE(IGNORE); END",
+    ] {
+        let schema = format!("{schema}; {}", fill(3));
+        let insert = "INSERT INTO t VALUES (4, 1)";
+        let [implicit, explicit] = [&[insert][..], &["DELETE FROM t WHERE v = 1", insert]]
+            .map(|texts| digest_after(&schema, careless(texts)));
+        assert_eq!(implicit, explicit, "{schema}");
+    }
+}
+
+#[test]
+fn looking_for_replaced_rows_changes_no_outcome() {
+    let mut fixture = Fixture::new(
+        "CREATE TABLE checked (v CHECK (json_valid(v)));
+         CREATE UNIQUE INDEX one ON checked (v ->> 'id');
+         CREATE TABLE partial (v, w NOT NULL DEFAULT word UNIQUE);
+         CREATE UNIQUE INDEX two ON partial (v ->> 'id') WHERE json_valid(v);
+         CREATE TRIGGER keep BEFORE DELETE ON partial BEGIN SELECT RAISE(ABORT, 'deleted'); END",
+    );
+    fixture.run("INSERT OR IGNORE INTO checked VALUES ('{')").unwrap();
+    fixture.run(r#"REPLACE INTO partial VALUES ('{"id": 1}', 1), ('{', 2), ('{"id": 1}', 3)"#).unwrap();
+    assert_eq!(fixture.read("SELECT w FROM partial ORDER BY w"), "2\n3");
+}
+
+#[test]
+fn the_former_rowid_of_a_row_counts() {
+    for rowid in ["k", "rowid", "OID"] {
+        let schema = format!("{}; INSERT INTO t VALUES (1, 0), (2, 0)", TABLES[0]);
+        let moved =
+            |key: u32| digest_after(&schema, query(&format!("UPDATE t SET {rowid} = 9 WHERE k = {key}")));
+        assert_ne!(moved(1), moved(2), "{rowid}");
+    }
+}
+
 #[test]
 fn the_rows_of_a_migration_count() {
     for table in [TABLES[0], TABLES[4]] {
