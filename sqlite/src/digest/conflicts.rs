@@ -113,7 +113,8 @@ impl UniqueIndex {
 /// condition. None of them ends with a comment.
 fn split_definition(sql: &str) -> (Vec<&str>, Option<&str>) {
     let offset = |token: &str| token.as_ptr().addr() - sql.as_ptr().addr();
-    let text = |part: &[&str]| Some(&sql[offset(part.first()?)..part.last().map(|it| offset(it) + it.len())?]);
+    let text =
+        |part: &[&str]| Some(&sql[offset(part.first()?)..part.last().map(|it| offset(it) + it.len())?]);
     let mut rest = tokens(sql).skip_while(|token| *token != "(").skip(1);
     let mut terms = Vec::new();
     let mut term = Vec::new();

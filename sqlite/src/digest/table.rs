@@ -87,8 +87,8 @@ impl Table {
     /// temporary triggers before the application's, so a `RAISE(IGNORE)` in those cannot skip ours.
     pub(super) fn create_triggers(&self, connection: &Connection, index: usize) -> rusqlite::Result<()> {
         let table = quoted(&self.name);
-        let note = |row: &str| {
-            let key: String = self.key.iter().map(|column| format!(", {row}.{column}")).collect();
+        let note = |prefix: &str| {
+            let key: String = self.key.iter().map(|column| format!(", {prefix}{column}")).collect();
             format!("SELECT {NOTE_FUNCTION}({index}{key})")
         };
         let create = |name: &str, event: &str, condition: &str, body: &[String]| {
@@ -98,21 +98,23 @@ impl Table {
             ))
         };
         if !self.has_rowid {
-            create("inserted", "AFTER INSERT", "", &[note("new")])?;
-            create("updated", "AFTER UPDATE", "", &[note("old"), note("new")])?;
-            create("deleted", "AFTER DELETE", "", &[note("old")])?;
+            create("inserted", "AFTER INSERT", "", &[note("new.")])?;
+            create("updated", "AFTER UPDATE", "", &[note("old."), note("new.")])?;
+            create("deleted", "AFTER DELETE", "", &[note("old.")])?;
         }
         if !self.has_usable_key() {
             return Ok(());
         }
         if self.has_rowid {
             // If an update changes a rowid, the hook reports only the new one.
-            let primary_key = self.columns.iter().filter(|it| it.is_in_primary_key).map(|it| it.name.as_str());
+            let primary_key =
+                self.columns.iter().filter(|it| it.is_in_primary_key).map(|it| it.name.as_str());
             let names: Vec<_> = primary_key.take(1).chain(ROWID_NAMES).map(quoted).collect();
-            create("moved", &format!("AFTER UPDATE OF {}", names.join(", ")), "", &[note("old")])?;
+            create("moved", &format!("AFTER UPDATE OF {}", names.join(", ")), "", &[note("old.")])?;
         }
         let lookups = conflicts::lookups(connection, &self.name, &self.columns, self.has_rowid)?;
-        let body: Vec<_> = lookups.iter().map(|lookup| format!("{} {lookup}", note(&table))).collect();
+        // The key is unqualified, because for a table called `new`, `new.rowid` would mean the trigger's row.
+        let body: Vec<_> = lookups.iter().map(|lookup| format!("{} {lookup}", note(""))).collect();
         if !body.is_empty() {
             let condition = format!("WHEN {MAY_REPLACE_FUNCTION}()");
             create("inserting", "BEFORE INSERT", &condition, &body)?;
