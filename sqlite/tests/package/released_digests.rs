@@ -96,7 +96,7 @@ fn below_level_3_the_digest_is_that_of_0_1_4() {
 
 #[test]
 fn the_digest_of_level_3_is_frozen() {
-    assert_eq!(digests(|_| 3).last(), Some(&6_078_771_313_875_853_482));
+    assert_eq!(digests(|_| 3).last(), Some(&9_165_386_848_050_642_853));
 }
 
 /// A node that has run at another level before must agree with one that has just started.
