@@ -93,7 +93,7 @@
 //!     `sqlite_sequence`.
 //! - Only the SQLite that `rusqlite` bundles is supported. Do not link the system's library instead.
 //! - The [`Pool`] runs up to 32 queries concurrently. Further ones wait for up to 30 s, and then fail.
-//! - Writes pause during each checkpoint of the WAL, which copies up to 32 MiB and fsyncs the database.
+//! - Writes pause during each checkpoint of the WAL, which copies about 8 MiB and fsyncs the database.
 //! - The WAL has up to 80 MiB. Writes then wait up to 3 s for older queries. A longer query, or a copy, lets the WAL grow further.
 //!
 //! # The digest

@@ -25,7 +25,9 @@ use crate::pool::Copies;
 /// We checkpoint once the WAL is twice the size of the database, but not below this size, and at the latest
 /// at `MAX_INTERVAL_BYTES`.
 const MIN_INTERVAL_BYTES: u64 = 4 << 20;
-const MAX_INTERVAL_BYTES: u64 = 32 << 20;
+/// A pause consists of copying the WAL's pages and fsyncing the database file, so this size limits it. A higher
+/// limit would give more writes a second, but a longer worst pause.
+const MAX_INTERVAL_BYTES: u64 = 8 << 20;
 /// How much the WAL grows between two fsyncs in the background.
 const FSYNC_INTERVAL_BYTES: u64 = 2 << 20;
 /// Once the WAL has this size, we pause the writes and wait for running queries to finish, so that it can be
