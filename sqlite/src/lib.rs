@@ -93,7 +93,7 @@
 //!     `sqlite_sequence`.
 //! - Only the SQLite that `rusqlite` bundles is supported. Do not link the system's library instead.
 //! - The [`Pool`] runs up to 32 queries concurrently. Further ones wait for up to 30 s, and then fail.
-//! - Writes pause during each checkpoint of the WAL, which copies up to 32 MiB and fsyncs the database.
+//! - Writes pause during each checkpoint of the WAL, which copies about 8 MiB and fsyncs the database.
 //! - The WAL has up to 80 MiB. Writes then wait up to 3 s for older queries. A longer query, or a copy, lets the WAL grow further.
 //!
 //! # The digest
@@ -104,8 +104,9 @@
 //!
 //! - It omits virtual tables, and does not search the files for corruption. So a corrupt value shows only once a
 //!   command changes its row, or copies it into another.
-//! - It omits two side effects: the rows that `REPLACE` removes to make way for its own, and the writes of a
-//!   trigger whose statement ends with `FAIL` before it has changed a row itself.
+//! - It omits the writes of a trigger whose statement ends with `FAIL` before it has changed a row itself.
+//! - It can miss a row that `REPLACE` removes if the unique index depends on the rowid that SQLite is about to
+//!   assign, or has a `NOT NULL` column whose default is an unquoted word.
 //! - Below level 3 of the cluster, it covers only 64 rows of each command, and neither `WITHOUT ROWID` tables
 //!   nor migrations.
 //!
