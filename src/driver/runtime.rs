@@ -329,11 +329,7 @@ impl Tasks {
     /// caller's own thread, so we never wait for those.
     #[cfg(feature = "raft")]
     pub(super) fn join_briefly(&self, timeout: Duration) {
-        let has_threads = || {
-            if_simulated!(|_| false);
-            matches!(self.runtime, Runtime::Threads)
-        };
-        if has_threads() {
+        if matches!(self.runtime, Runtime::Threads) {
             block_for(timeout, self.running.until(|running| (*running == 0).then_some(())));
         }
     }

@@ -213,24 +213,6 @@ fn unread_responses_end_their_connection() {
 }
 
 #[test]
-fn a_dropped_client_has_ended_its_session_before_its_process_can_exit() {
-    const PORT_VARIABLE: &str = "QUORATE_TEST_PORT";
-    if let Ok(address) = std::env::var(PORT_VARIABLE) {
-        ClientSetup::new(CLUSTER, [address]).start::<Tally<u8>>().unwrap().write(0).wait().map(drop).unwrap();
-        std::process::exit(0);
-    }
-    let (service, port) = serve::<Tally<u8>>(false);
-    for _ in 0..10 {
-        let mut tool = std::process::Command::new(std::env::current_exe().unwrap());
-        tool.arg("a_dropped_client_has_ended").env(PORT_VARIABLE, port.address().to_string());
-        assert!(tool.output().unwrap().status.success());
-    }
-    assert_eq!(service.write(0).wait(), Ok(11));
-    // On a busy machine, a process may not get the time that it allows for this.
-    assert!(service.status().wait().unwrap().sessions < 5);
-}
-
-#[test]
 fn other_bytes_end_only_their_own_connection() {
     let (_service, port) = serve::<Tally<u8>>(false);
     let mut stranger = TcpStream::connect(port.address()).unwrap();

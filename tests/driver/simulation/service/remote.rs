@@ -7,7 +7,7 @@ use quorate::driver::{NodeError, OnLinkError};
 use quorate::id::ClusterId;
 use quorate::raft::Index;
 use quorate::replicated::{Cause, Error, StateMachine};
-use quorate::testing::simulation::{Boot, Daemon, Fault, Sim, SimNode, SimNodes, Simulation};
+use quorate::testing::simulation::{Boot, Daemon, Down, Fault, Sim, SimNode, SimNodes, Simulation};
 
 use super::clients::{Clients, Replicas};
 use super::fixture::{Counter, ELECTION, MILLISECOND, SECOND, SLOW, SLOW_TIME, cluster, compute, scripted};
@@ -227,6 +227,50 @@ fn a_busy_client_with_short_timeouts_leaves_a_node_that_is_cut_off() {
             sim.heal_all();
             sim.sleep(ELECTION).await;
         }
+    });
+}
+
+/// A host without a node, on which the test runs a command-line tool.
+struct Workstation;
+
+impl Daemon for Workstation {
+    fn stop(&self) {}
+
+    async fn ended(&self) -> Result<(), NodeError> {
+        std::future::pending().await
+    }
+}
+
+#[test]
+fn a_tool_that_exits_after_its_write_leaves_no_session() {
+    scripted(async |sim| {
+        let nodes = three(sim);
+        let cluster = cluster_id(&nodes).await;
+        let workstation = sim.nodes(1, |_| Ok(Workstation)).any();
+        let sessions = async || nodes.retry(async |node| node.service.status().await).await.sessions;
+        for run in 1..=10 {
+            let tool = async |_: &Workstation| {
+                let client = connect(cluster, &nodes.all());
+                assert_eq!(client.write(1).await, Ok(run));
+                drop(client);
+                // Like the return from `main`, this ends the client's threads before they can run again.
+                sim.inject(Fault::Kill(workstation.host()));
+            };
+            assert_eq!(workstation.call(tool).await, Err(Down::Killed));
+            sim.heal_all();
+            sim.sleep(SECOND).await;
+            assert_eq!(sessions().await, 0, "after run {run}");
+        }
+
+        // In contrast, a tool that crashes leaves its session to expire.
+        let crashing = async |_: &Workstation| {
+            let client = connect(cluster, &nodes.all());
+            assert_eq!(client.write(1).await, Ok(11));
+            sim.inject(Fault::Kill(workstation.host()));
+        };
+        assert_eq!(workstation.call(crashing).await, Err(Down::Killed));
+        sim.sleep(SECOND).await;
+        assert_eq!(sessions().await, 1);
     });
 }
 
