@@ -13,9 +13,10 @@
 //! open transactions, as in a model check, keeps no state here. Nothing here affects safety.
 
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 
 use super::config::Config;
-use super::ids::Nodes;
+use super::ids::{Nodes, TxId};
 use crate::id::NodeId;
 use crate::window::{Load, Timing, Window};
 
@@ -26,6 +27,9 @@ const PREPARE_OVERHEAD_BYTES: usize = 64;
 const MAX_REQUESTS: usize = 8;
 /// Copies of so few bytes do not congest a link.
 const PROBE_BYTES: usize = 16 << 10;
+
+/// The age of a prepare, and the number of its transaction. Of two prepares, the greater was sent first.
+type Seniority = (u32, Reverse<u64>);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -41,9 +45,10 @@ struct Route {
     window: Window,
     /// The prepares that were unanswered at the last expiry, plus those begun and minus those answered since.
     in_flight: Load,
-    /// The lowest age at which a prepare was answered: in this period, in the last one, and in any.
-    fastest: Option<u32>,
-    fastest_before: Option<u32>,
+    /// The youngest prepare that was answered in this period, and in the last one.
+    fastest: Option<Seniority>,
+    fastest_before: Option<Seniority>,
+    /// The lowest age at which a prepare was ever answered.
     fastest_ever: Option<u32>,
     /// The expiries since the last message of any kind.
     silent_periods: u32,
@@ -75,14 +80,14 @@ impl Congestion {
     }
 
     /// Called when a prepare is answered before its transaction has aborted.
-    pub(super) fn on_vote(&mut self, route: &[NodeId], work_bytes: usize, age: u32) {
+    pub(super) fn on_vote(&mut self, route: &[NodeId], work_bytes: usize, age: u32, tx: TxId) {
         let Some(route) = self.get_mut(route) else { return };
         route.silent_periods = 0;
         route.in_flight = route.in_flight.minus(load(work_bytes));
         route.window.on_success(load(work_bytes));
-        for fastest in [&mut route.fastest, &mut route.fastest_ever] {
-            *fastest = Some(fastest.map_or(age, |earlier| earlier.min(age)));
-        }
+        let seniority = (age, Reverse(tx.number));
+        route.fastest = Some(route.fastest.map_or(seniority, |earlier| earlier.min(seniority)));
+        route.fastest_ever = Some(route.fastest_ever.map_or(age, |earlier| earlier.min(age)));
     }
 
     /// Called at each expiry of the resend timer, with the route, the bytes of work and the age of each
@@ -112,13 +117,15 @@ impl Congestion {
     }
 
     /// Whether to send a prepare again. Ask after [`end_period`](Self::end_period), oldest transaction first.
-    pub(super) fn may_resend(&mut self, route: &[NodeId], work_bytes: usize, age: u32) -> bool {
+    pub(super) fn may_resend(&mut self, route: &[NodeId], work_bytes: usize, age: u32, tx: TxId) -> bool {
         let Some(route) = self.get_mut(route) else { return true };
         route.newer_bytes = route.newer_bytes.saturating_sub(load(work_bytes).bytes);
         // A connection delivers in order, so a prepare may be lost only if a younger one has been answered.
         // If none was answered, copies could pile up in a stalled link. So we send only the newest prepares,
-        // whose votes will show that the older ones are lost.
-        route.fastest_before.map_or(route.newer_bytes < PROBE_BYTES, |fastest| age > fastest)
+        // whose votes will show that the older ones are lost. A batch is sent within one period, so the ages
+        // alone would not show that.
+        let seniority = (age, Reverse(tx.number));
+        route.fastest_before.map_or(route.newer_bytes < PROBE_BYTES, |fastest| seniority > fastest)
     }
 
     #[cfg(feature = "check")]
@@ -146,7 +153,7 @@ impl Route {
         // queue is that even the fastest vote has become later, or that a live node answers nothing in time.
         let delay = match self.fastest.zip(self.fastest_ever) {
             // Even a prompt vote has age 1 if the timer expires just before it arrives.
-            Some((fastest, ever)) => fastest.saturating_sub(ever.saturating_sub(1)),
+            Some(((fastest, _), ever)) => fastest.saturating_sub(ever.saturating_sub(1)),
             None if self.silent_periods == 0 => oldest,
             None => 0,
         };

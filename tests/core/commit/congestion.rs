@@ -128,6 +128,17 @@ fn a_resource_that_stays_silent_gets_one_copy_in_a_period() {
     assert_eq!(bench.resend(), [1, 2, 3]);
 }
 
+/// The resource was down when the batch was sent, and answers the first copy after its restart.
+#[test]
+fn a_batch_that_was_lost_whole_is_retransmitted() {
+    let mut bench = Bench::new();
+    (1..=5).for_each(|id| _ = bench.begin(id, &[A]));
+    bench.resend();
+    assert_eq!(bench.resend(), [5]);
+    bench.vote(5);
+    assert_eq!(bench.resend(), [1, 2, 3, 4]);
+}
+
 #[test]
 fn a_full_window_delays_only_the_transactions_of_its_link() {
     let mut bench = Bench::congested();

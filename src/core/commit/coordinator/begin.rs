@@ -184,7 +184,7 @@ impl<W: Payload> Coordinator<W> {
                 continue;
             }
             let tx = TxId { coordinator: self.me, number: transaction.number };
-            let may_resend = |node, work: &W| self.congestion.may_resend(&[node], work.size_bytes(), age);
+            let may_resend = |node, work: &W| self.congestion.may_resend(&[node], work.size_bytes(), age, tx);
             if transaction.phase == Phase::Collecting {
                 send_prepare(tx, transaction, may_resend, cx);
                 continue;

@@ -32,7 +32,7 @@ impl<W: Payload> Coordinator<W> {
         branch.vote = Some(vote);
         if let Some(work) = branch.work.take() {
             self.bytes = self.bytes.saturating_sub(work.size_bytes());
-            self.congestion.on_vote(&[from], work.size_bytes(), transaction.age);
+            self.congestion.on_vote(&[from], work.size_bytes(), transaction.age, tx);
         }
         if vote == Vote::No {
             return self.abort(tx.number, cx);
@@ -202,7 +202,7 @@ impl<W: Payload> Coordinator<W> {
             return reject(from, Rejection::NotAParticipant, cx);
         }
         for work in transaction.branches.iter().filter_map(|branch| branch.work.as_ref()) {
-            self.congestion.on_vote(&[from], work.size_bytes(), transaction.age);
+            self.congestion.on_vote(&[from], work.size_bytes(), transaction.age, tx);
         }
         drop_work(transaction, &mut self.bytes);
         cx.notify(match outcome {

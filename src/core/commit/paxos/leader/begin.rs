@@ -134,7 +134,8 @@ impl<W: Payload> Leader<W> {
             };
             match transaction.phase {
                 Phase::Voting => {
-                    if self.congestion.may_resend(&transaction.managers(), transaction.work_bytes(), age) {
+                    let bytes = transaction.work_bytes();
+                    if self.congestion.may_resend(&transaction.managers(), bytes, age, transaction.tx) {
                         send_prepare(transaction, cx);
                     }
                 }

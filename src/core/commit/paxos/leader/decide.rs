@@ -18,7 +18,7 @@ impl<W: Payload> Leader<W> {
             && let Some(voted) = self.position(tx).and_then(|at| self.transactions.get(at))
             && voted.phase == Phase::Voting
         {
-            self.congestion.on_vote(&voted.managers(), voted.work_bytes(), voted.age);
+            self.congestion.on_vote(&voted.managers(), voted.work_bytes(), voted.age, tx);
         }
         let Some(mut transaction) = self.remove(tx) else { return };
         transaction.set_phase(Phase::Decided(outcome));
