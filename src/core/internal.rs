@@ -14,11 +14,7 @@ pub mod node;
 pub mod replicated;
 
 pub use crate::__require as require;
-#[cfg(all(
-    feature = "std",
-    feature = "testing",
-    any(feature = "coordination", feature = "crdt", feature = "events")
-))]
+#[cfg(all(feature = "std", feature = "testing"))]
 pub use crate::ambient::replace_ambient;
 pub use crate::durable::rereads::{ReadAttempts, ReadFailure};
 pub use crate::machine::inner::InnerContext;

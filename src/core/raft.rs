@@ -11,7 +11,7 @@
 //! 4. Reply to a write on [`Notice::Settled`], and to a read on [`Notice::ReadReady`]. A [`Notice::Refused`] ends
 //!    either.
 //!
-//! The section "Bare Raft" of [`docs/embed/event-loop.md`] lists all duties of the application. If your store persists
+//! [`docs/embed/event-loop.md`] lists all duties of the application. If your store persists
 //! each record without an fsync, you can also step the machine [without a node](crate::ledger#a-store-that-persists-within-the-step).
 //!
 //! | further types | purpose |

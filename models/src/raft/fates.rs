@@ -80,7 +80,7 @@ pub(super) fn observe<A: Application>(
         applied = applied.max(spec.applied_index(notice).unwrap_or(0));
         match *notice {
             Notice::Refused { id, .. } => {
-                _ = proposals.position(node, id, false).map(|at| proposals.0.remove(at))
+                _ = proposals.position(node, id, false).map(|at| proposals.0.remove(at));
             }
             Notice::Accepted { id, index, term } => {
                 let at = proposals.position(node, id, false).ok_or(SETTLED_ONCE)?;

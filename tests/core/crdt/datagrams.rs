@@ -63,7 +63,7 @@ impl<S: DotStore + Serialize + DeserializeOwned> Group<S> {
                     awake.push_back(to);
                 }
                 WireAction::Store(job) => {
-                    self.nodes[node].done(job.run(&mut self.disks[node]).unwrap(), self.now)
+                    self.nodes[node].done(job.run(&mut self.disks[node]).unwrap(), self.now);
                 }
                 WireAction::Notify(notice) => {
                     assert!(!matches!(notice, Notice::Rejected { .. } | Notice::Duplicate { .. }));

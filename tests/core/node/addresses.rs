@@ -93,7 +93,7 @@ impl Town {
                         WireAction::Send { address, packet, .. } => self.packets.push((address, packet)),
                         WireAction::Store(job) => node.done(job.run(disk).unwrap(), self.now),
                         WireAction::Notify(Notice::Raft(raft::Notice::Joining { store })) => {
-                            self.joining = Some(store)
+                            self.joining = Some(store);
                         }
                         WireAction::Notify(_) | WireAction::Warn(NodeWarning::NoAddress { .. }) => {}
                         WireAction::Warn(warning) => panic!("{warning}"),

@@ -145,7 +145,7 @@ impl<M: Hosted> Net<M> {
                     host.write(now);
                 }
                 Some(WireAction::Store(StoreJob::Measure(job))) => {
-                    host.node.done(job.finish(host.space()), now)
+                    host.node.done(job.finish(host.space()), now);
                 }
                 Some(WireAction::Store(job)) => host.node.done(job.run(&mut host.image).unwrap(), now),
                 Some(WireAction::Notify(notice)) => host.notices.push_back(notice),

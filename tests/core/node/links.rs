@@ -51,6 +51,8 @@ pub struct Link {
     queue: VecDeque<Time>,
 }
 
+type Write<M> = WriteJob<<M as Machine>::Cell, <M as Machine>::Entry>;
+
 pub struct Site<M: Machine> {
     pub node: Option<WireNode<M>>,
     pub image: Image<M::Cell, M::Entry>,
@@ -62,7 +64,8 @@ pub struct Site<M: Machine> {
     pub capacity: Option<u64>,
     used: u64,
     sizes: BTreeMap<(LogId, u64), u64>,
-    batch: Option<(Time, WriteJob<M::Cell, M::Entry>)>,
+    /// The write in progress, and when it ends.
+    batch: Option<(Time, Write<M>)>,
 }
 
 pub struct Sites<M: Machine> {
@@ -163,7 +166,7 @@ impl<M: Hosted + Machine<Entry: Serialize>> Sites<M> {
                     self.send(at, to.0.try_into().unwrap(), packet, is_urgent);
                 }
                 Some(WireAction::Store(StoreJob::Write(job))) => {
-                    site.batch = Some((now.after(site.sync), job))
+                    site.batch = Some((now.after(site.sync), job));
                 }
                 Some(WireAction::Store(StoreJob::Measure(job))) => node.done(job.finish(space), now),
                 Some(WireAction::Store(job)) => node.done(job.run(&mut site.image).unwrap(), now),

@@ -172,7 +172,7 @@ impl Sites {
             }
             match site.node.poll(now) {
                 Some(WireAction::Store(StoreJob::Write(job))) => {
-                    site.syncing = Some((job, now.after(self.sync)))
+                    site.syncing = Some((job, now.after(self.sync)));
                 }
                 Some(WireAction::Store(StoreJob::Measure(job))) => site.node.done(job.finish(SPACE), now),
                 Some(WireAction::Store(StoreJob::Claim(job))) => {

@@ -108,7 +108,6 @@ pub(super) fn hand_over(world: &Arc<World>, turn: Option<Turn>) {
 }
 
 fn work(seat: &Arc<Seat>) {
-    #[cfg(any(feature = "coordination", feature = "crdt", feature = "events"))]
     crate::internal::replace_ambient(crate::driver::runtime::wall_clock, crate::driver::runtime::random);
     while let Order::Poll(first) = seat.wait() {
         let world = Arc::clone(&first.owner.world);
