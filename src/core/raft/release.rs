@@ -6,7 +6,7 @@
 //! send ourselves a *marker*: a message that waits for the disk behind the entries. Once the marker arrives,
 //! the application has those entries, and reads that need no later ones are answered without any wait.
 //!
-//! A confirmed read stays valid whoever leads later, so a change of the leader does not affect these reads.
+//! A confirmed read stays valid under any later leader, so a change of the leader does not affect these reads.
 
 use alloc::vec::Vec;
 
