@@ -141,8 +141,8 @@ impl<M: Embeddable, A: Application<M>> EventLoop<M, A> {
         loop {
             while let Some(action) = self.node.poll(self.now()) {
                 match action {
-                    WireAction::Send { address, packet, is_urgent, .. } => {
-                        self.outbound.send(address, packet, is_urgent);
+                    WireAction::Send { to, address, packet, is_urgent } => {
+                        self.outbound.send(to, address, packet, is_urgent);
                     }
                     WireAction::Store(job) => self.store.submit(job)?,
                     WireAction::Notify(notice) => self.application.on_notice(notice, self.node.machine())?,

@@ -6,8 +6,11 @@
 //! from a node of another cluster with the same ids, or from behind a NAT.
 //!
 //! No fixed order among them works, because a follower that replies to an outdated address never receives the
-//! log entry with the new one. So we send each packet to every distinct address, unless the peer has recently
-//! *confirmed* one of the first two by using it itself. Usually all four are equal.
+//! log entry with the new one. So we send each packet to every distinct address. Usually all four are equal.
+//!
+//! If the peer has recently *confirmed* one of the first two by using it itself, we send only to that one and to
+//! the one in the list of members. We keep the latter because a node that has moved may still introduce itself
+//! with the old address from its options.
 
 use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
@@ -130,11 +133,13 @@ impl<A: PeerAddress> Sightings<A> {
 
     /// Where to send a packet for this peer.
     pub(super) fn destinations(&self, listed: Listed<A>, now: Time) -> Vec<A> {
-        if let Some((address, _)) = self.confirmed.as_ref().filter(|(_, until)| now < *until) {
-            return Vec::from([address.clone()]);
-        }
+        let [logged, configured] = listed;
+        let candidates = match &self.confirmed {
+            Some((confirmed, until)) if now < *until => [logged, Some(confirmed.clone()), None, None],
+            _ => [logged, configured, self.introduced.clone(), self.source.clone()],
+        };
         let mut distinct = Vec::new();
-        for address in listed.into_iter().chain([self.introduced.clone(), self.source.clone()]).flatten() {
+        for address in candidates.into_iter().flatten() {
             if !distinct.contains(&address) {
                 distinct.push(address);
             }

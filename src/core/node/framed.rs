@@ -48,7 +48,7 @@ pub enum WireAction<Mc: Machine, A = NodeId> {
     Store(StoreJobOf<Mc>),
     /// Notify the application.
     Notify(Mc::Notice),
-    /// Show this to an operator. Each bad packet causes a warning, so limit their rate in a log.
+    /// Show this to an operator. Every bad packet can cause a warning, so limit their rate in a log.
     Warn(NodeWarning<A>),
 }
 

@@ -75,7 +75,7 @@ impl WireOptions {
     }
 
     /// Lets the node keep the addresses of its peers. Pass this node's own address, and those of the nodes that the cluster was
-    /// founded with.
+    /// founded with. If an id appears twice, the later address counts.
     ///
     /// The node tells its peers its own address. It learns further ones from its peers and from Raft's list of members, so it can
     /// reply to a leader that has joined or moved while this node was down. While it cannot tell which of several addresses of a

@@ -31,7 +31,8 @@ pub enum NodeWarning<A = NodeId> {
         /// The reason.
         error: EncodeError,
     },
-    /// A packet was dropped, because the node knows no address of its receiver.
+    /// A packet was dropped, because the node knows no address of its receiver. This is normal for about a second, until a
+    /// new peer has introduced itself.
     NoAddress {
         /// The receiver.
         to: NodeId,
@@ -52,9 +53,10 @@ impl<A: fmt::Debug> fmt::Display for NodeWarning<A> {
                 "a message to {to} cannot be decoded: change its type or its serde attributes until it passes `wire::check`"
             ),
             Self::Unsendable { to, error } => write!(f, "a message to {to} was not sent: {error}"),
-            Self::NoAddress { to } => {
-                write!(f, "the address of {to} is unknown: add it to `WireOptions::with_addresses`")
-            }
+            Self::NoAddress { to } => write!(
+                f,
+                "the address of {to} is not known yet; if this persists, add it to `WireOptions::with_addresses`"
+            ),
             Self::Store(warning) => warning.fmt(f),
         }
     }

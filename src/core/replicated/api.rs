@@ -100,8 +100,8 @@ pub enum Request<C, Q> {
     /// replace it once [`max_sessions`](super::SessionLimits::max_sessions) are open. There is no answer, and no effect at
     /// [level](super::Rules::level) 0.
     ReleaseSession(SessionId),
-    /// Reports the space on this node's disk, for the [quota](super#the-quota). Send it at the start, after large writes, and
-    /// about once a second. There is no answer.
+    /// Reports the space on this node's disk, for the [quota](super#the-quota). A `WireNode` and the driver send it for you.
+    /// Without them, send it at the start, after large writes, and about once a second. There is no answer.
     DiskSpace {
         /// The size of the store.
         used_bytes: u64,
@@ -146,7 +146,7 @@ pub enum Request<C, Q> {
     },
     /// Reports an entry of this node's store that no longer reads back, for its [repair](super#damage). Repeat it about once a
     /// minute while that lasts. If a load has found the damage, send this first, and then answer the load with the entries before
-    /// the damaged one. There is no answer.
+    /// the damaged one. There is no answer. A `WireNode` and the driver do all of this for you.
     Damaged {
         /// The log in the store.
         #[cfg_attr(feature = "check", permute(skip))]

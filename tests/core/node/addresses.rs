@@ -198,6 +198,17 @@ fn a_follower_returns_to_a_leader_that_moved_meanwhile() {
 }
 
 #[test]
+fn a_node_that_has_moved_is_reached_although_its_options_have_the_old_address() {
+    let mut town = Town::found(1);
+    town.lead_from(ONE);
+    town.change(vec![moved(TWO, port(22))]);
+    town.start(TWO, founders());
+    let (_, listens_at) = town.sites.get_mut(&TWO).unwrap().running.as_mut().unwrap();
+    *listens_at = port(22);
+    town.assert_a_write_reaches(TWO);
+}
+
+#[test]
 fn a_cluster_restarts_at_addresses_that_its_log_lacks() {
     let mut town = Town::found(1);
     town.change(NODES.map(|id| moved(id, port(id.0))).into());

@@ -10,6 +10,8 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread;
 use std::time::Duration;
 
+use quorate::id::NodeId;
+
 use super::SENDER_IDLE_TIMEOUT;
 
 /// Raft sends up to 256 appends in a burst, and a follower catches up slowly if many of them are dropped.
@@ -23,19 +25,22 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// heartbeat before it campaigns.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 
-/// The queue of each connection, by its address and whether it is for urgent packets. Dropping a queue ends the
-/// thread that writes to its connection.
+/// The queue of each connection, by its receiver, its address and whether it is for urgent packets. Dropping a
+/// queue ends the thread that writes to its connection.
+///
+/// A node closes a connection that carries a packet for another node. Two nodes can have the same address after
+/// one has moved, so they must not share a connection.
 #[derive(Default)]
-pub(crate) struct Outbound(BTreeMap<(SocketAddr, bool), SyncSender<Vec<u8>>>);
+pub(crate) struct Outbound(BTreeMap<(NodeId, SocketAddr, bool), SyncSender<Vec<u8>>>);
 
 impl Outbound {
     /// Queues a packet, or drops it if the queue is full.
-    pub(crate) fn send(&mut self, address: SocketAddr, packet: Vec<u8>, is_urgent: bool) {
+    pub(crate) fn send(&mut self, to: NodeId, address: SocketAddr, packet: Vec<u8>, is_urgent: bool) {
         // The connections that are still needed open again with their next packet.
         if self.0.len() > MAX_CONNECTIONS {
             self.0.clear();
         }
-        let queue = self.0.entry((address, is_urgent)).or_insert_with(|| start_connection(address));
+        let queue = self.0.entry((to, address, is_urgent)).or_insert_with(|| start_connection(address));
         let _ = queue.try_send(packet);
     }
 }

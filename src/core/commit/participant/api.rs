@@ -157,7 +157,7 @@ pub enum Notice<W> {
         /// Why, and what to do about it.
         reason: Refusal,
     },
-    /// An input that no correct peer sends was dropped; the state is unchanged.
+    /// An invalid input, or a prepare that arrived [too late](Rejection::TooLate), was dropped. The state is unchanged.
     Rejected {
         /// The peer; this node itself, if its own driver passed an invalid input.
         from: NodeId,
