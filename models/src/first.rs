@@ -27,7 +27,7 @@ use quorate_check::check::{Check, Level, Progress, Protocol, Report, RunOptions}
 use breaker::worlds::uncrashed;
 
 /// The number of worlds that `cargo verify` explores. `tests/first.rs` compares it, and the names below, with the registry.
-const QUICK_WORLDS: usize = 404;
+const QUICK_WORLDS: usize = 407;
 
 fn main() {
     println!("Stateright explores every state of these worlds, which run the shipped machines.\n");

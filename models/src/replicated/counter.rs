@@ -157,6 +157,7 @@ pub(super) const fn id_of(request: &Request) -> Option<RequestId> {
         | Request::Read { id, .. }
         | Request::ReadLocal { id, .. }
         | Request::ReadCaughtUp { id, .. }
+        | Request::Backup { id, .. }
         | Request::OpenSession { id }
         | Request::ChangeMembers { id, .. }
         | Request::TransferLeadership { id, .. }

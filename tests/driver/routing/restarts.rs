@@ -109,7 +109,9 @@ fn retries_at_ejected_servers_hide_no_total_outage() {
             let policy = guarded();
             let servers = (0..count).map(|at| Restarting::new(at % 2..99, reply)).collect();
             failures(&policy, RoundRobin, servers, 10 * MILLI).await;
-            assert_eq!(policy.status().breaker, Some(State::Open), "{count} servers, {reply:?}");
+            // An opening has a random length, so the load may end while the breaker is probing.
+            let state = policy.status().breaker.unwrap();
+            assert!(matches!(state, State::Open | State::HalfOpen), "{count} servers, {reply:?}: {state:?}");
         }
     });
 }

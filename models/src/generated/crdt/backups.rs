@@ -2,9 +2,13 @@
 
 use std::mem::take;
 
-use quorate::crdt::sync::Notice;
+use quorate::crdt::Crdt;
+use quorate::crdt::sync::{Cell, Notice, Request};
+use quorate::durable::Record;
+use quorate::id::CellId;
 
 use super::board::{Boards, add};
+use super::network::ID;
 use super::{Dice, Generator, Run, record, repeat};
 
 const WITNESS: usize = 0;
@@ -74,6 +78,9 @@ fn return_after_prunings(dice: &mut Dice, run: &mut Run) {
         network.restart(AUTHOR);
         network.pass(4);
     }
+    if is_stranded && prunings == 3 {
+        stall(&mut network);
+    }
     reunite(&mut network);
 
     let is_retained = is_stranded && !is_epoch_known && prunings == 1;
@@ -107,8 +114,24 @@ fn strand(network: &mut Boards) {
     network.peers[WITNESS].is_cut_off = false;
 }
 
+/// The absent replica returns with 32 lost states that nobody has dismissed, so it has no room for another.
+/// It must keep its change, and say why it falls behind.
+fn stall(network: &mut Boards) {
+    for (cell, number) in (16..48).zip(1..) {
+        let value = Cell::Lost { number, state: Crdt::default() };
+        network.peers[ABSENT].disk.apply(Record::Put { cell: CellId(cell), value }).unwrap();
+    }
+    meet_witness(network);
+    let mut notices = network.peers[ABSENT].notices.iter().inspect(record);
+    assert!(notices.any(|it| matches!(it, Notice::Stalled)), "the stall is reported");
+    assert!(network.count(ABSENT) >= STRANDED.into(), "a stalled replica keeps its change");
+    network.peers[ABSENT].is_cut_off = true;
+    (1..=32).for_each(|number| network.request(ABSENT, Request::Dismiss { id: ID, number }));
+    network.peers[ABSENT].notices.clear();
+}
+
 /// The absent replica meets the witness first, which has the ends only from its disk.
-fn reunite(network: &mut Boards) {
+fn meet_witness(network: &mut Boards) {
     network.peers[AUTHOR].is_cut_off = true;
     network.peers[ABSENT].is_cut_off = false;
     for node in [WITNESS, ABSENT] {
@@ -116,6 +139,10 @@ fn reunite(network: &mut Boards) {
         network.restart(node);
     }
     network.pass(4);
+}
+
+fn reunite(network: &mut Boards) {
+    meet_witness(network);
     network.peers[AUTHOR].is_cut_off = false;
     network.admit(WITNESS, ABSENT);
     network.settle();

@@ -1,6 +1,7 @@
 //! The requests of clients, of an operator, and of a driver.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use quorate::id::{LogId, NodeId, RequestId};
 use quorate::internal::replicated::set_share;
@@ -110,7 +111,8 @@ impl Clients {
                     Term(replica.raft().term().0.saturating_add_signed(self.dice.pick(&[0, 0, 0, 0, -1, 1])));
                 Request::WriteInTerm { id, command, term }
             }
-            (8..18, _) => Request::Read { id, query: () },
+            (8..17, _) => Request::Read { id, query: () },
+            (17, _) => Request::Backup { id, unix_time: Duration::ZERO },
             (18..21, _) => Request::ReadCaughtUp { id, query: () },
             (21, _) => Request::ReadLocal { id, query: () },
             (22, _) => {

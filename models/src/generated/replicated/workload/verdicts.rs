@@ -102,9 +102,9 @@ impl Verdicts {
         let node = replica.raft().id();
         let is_shortened = self.has_shortened_snapshot(replica);
         let mut open = self.open.remove(&node).unwrap_or_default();
-        for call in
-            open.values_mut().filter(|it| matches!(it.request, Request::Read { .. }) && !it.is_confirmed)
-        {
+        for call in open.values_mut().filter(|it| {
+            matches!(it.request, Request::Read { .. } | Request::Backup { .. }) && !it.is_confirmed
+        }) {
             call.is_confirmed = consensus.is_confirmed(replica.raft(), call.began, now);
         }
         for notice in notices {
@@ -234,6 +234,10 @@ impl Verdicts {
             (Request::Read { .. }, Notice::Answered { answer, .. }) => {
                 assert!(call.is_confirmed, "no quorum has confirmed {call:?}");
                 self.check_answer(replica, answer, call.began.commit);
+            }
+            (Request::Backup { .. }, Notice::BackupReady { .. }) => {
+                assert!(call.is_confirmed, "no quorum has confirmed {call:?}");
+                assert!(replica.applied() >= call.began.commit, "a backup would miss a write: {call:?}");
             }
             (Request::ReadCaughtUp { .. }, Notice::Answered { answer, .. }) => {
                 self.check_answer(replica, answer, start);
