@@ -117,12 +117,16 @@ fn abstract_manager<S: Refinement>(node: &Frozen<S>, history: &S::History, tx: T
 }
 
 /// Whether the durable low watermark has passed `tx`. An announced transaction is exempt, which only the machine knows.
+///
+/// If the application reports leftover work for a forgotten transaction, the machine holds an abort for it before the disk does.
+/// The transaction must count as forgotten meanwhile, or it would appear to be working again.
 fn is_forgotten<S: Refinement>(node: &Frozen<S>, tx: TxId) -> bool {
     let has_passed =
         |(coordinator, mark): &(NodeId, u64)| *coordinator == tx.coordinator && tx.number <= *mark;
     low_watermarks(node).iter().any(has_passed)
         && S::as_participant(&node.machine)
-            .is_some_and(|participant| participant.phase(tx) == Some(Phase::Forgotten))
+            .and_then(|participant| participant.phase(tx))
+            .is_some_and(|phase| matches!(phase, Phase::Forgotten | Phase::Decided(Outcome::Abort)))
 }
 
 fn low_watermarks<S: Refinement>(node: &Frozen<S>) -> &[(NodeId, u64)] {
