@@ -70,15 +70,15 @@ macro_rules! labels {
 /// not covered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Vocabulary {
-    /// The phases of a machine ([`Spec::phase`](crate::spec::Spec::phase)).
+    /// The phases of a machine ([`Spec::phase`]).
     pub phases: &'static [Labels],
-    /// The kinds of inputs ([`Spec::input`](crate::spec::Spec::input)), [`START`],
+    /// The kinds of inputs ([`Spec::input`]), [`START`],
     /// [`LOADED`], [`FLUSHED`] and [`CRASHED`] among them.
     pub inputs: &'static [Labels],
     /// The transitions between phases that a machine can make in one event.
     pub transitions: &'static [(&'static str, &'static str)],
     /// The notices to applications that are worth counting, above all refusals
-    /// ([`Spec::outcome`](crate::spec::Spec::outcome)).
+    /// ([`Spec::outcome`]).
     pub outcomes: &'static [Labels],
     /// Phases, inputs that none of them can receive, and the reason.
     pub impossible: &'static [(Labels, Labels, &'static str)],

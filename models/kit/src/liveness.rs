@@ -5,7 +5,7 @@
 //! such a run is a *lasso*: a path to a cycle, and the cycle repeated for ever. So the check builds the whole
 //! state graph of the world and considers every cycle on which the promised state never occurs. Most of these
 //! cycles are no fault of the protocol: a message is lost for ever, or a disk never writes. *Fairness*
-//! ([`Spec::fairness`](crate::spec::Spec::fairness)) rules them out, in the sense of Lamport (The
+//! ([`Spec::fairness`]) rules them out, in the sense of Lamport (The
 //! Temporal Logic of Actions, 1994, section 5):
 //!
 //! - *weak* fairness: an action that is possible all the time from some moment on happens again and again (a

@@ -94,7 +94,7 @@ pub const CANARY: &str = "canary: this never happens";
 
 /// A protocol that can be simulated.
 ///
-/// [`Spec::exceeded_bound`](crate::spec::Spec::exceeded_bound) must return `None` in a
+/// [`Spec::exceeded_bound`] must return `None` in a
 /// simulation, where a withheld action is a failure. A simulation is bounded only by its number of events.
 ///
 /// Trace files hold the whole spec, so that a replay runs under the same parameters.

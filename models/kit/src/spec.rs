@@ -298,7 +298,7 @@ pub trait Spec: Clone + Send + Sync + 'static {
 
     /// The amounts by which one tick can move a node's clock, in nanoseconds. Leave it empty if the machine
     /// reads no clock. If it is empty and a step reads the clock, the check fails unless the spec has a
-    /// [`Waiver`](Waiver).
+    /// [`Waiver`].
     ///
     /// A clock begins at zero with each start of its node. For properties, [`Node::true_time`](crate::node::Node::true_time) runs on.
     fn ticks(&self) -> &[i64] {

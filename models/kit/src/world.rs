@@ -351,28 +351,28 @@ impl<S: Spec> Rules<S> {
     }
 
     /// Keeps messages without effect in flight
-    /// ([`Spec::is_without_effect`](crate::spec::Spec::is_without_effect)).
+    /// ([`Spec::is_without_effect`]).
     #[must_use]
     pub fn keeping_messages_without_effect(self) -> Self {
         Self { removes_without_effect: false, ..self }
     }
 
     /// Explores every message loss at every moment
-    /// ([`Spec::faults_are_invisible`](crate::spec::Spec::faults_are_invisible)).
+    /// ([`Spec::faults_are_invisible`]).
     #[must_use]
     pub fn with_early_losses(self) -> Self {
         Self { late_losses: false, ..self }
     }
 
     /// Lets other nodes act while a silent node waits for its disk
-    /// ([`Spec::flushes_atomically`](crate::spec::Spec::flushes_atomically)).
+    /// ([`Spec::flushes_atomically`]).
     #[must_use]
     pub fn without_atomic_flushes(self) -> Self {
         Self { atomic_flushes: false, ..self }
     }
 
     /// Visits a world again for every combination of spent budgets
-    /// ([`Spec::faults_are_invisible`](crate::spec::Spec::faults_are_invisible)).
+    /// ([`Spec::faults_are_invisible`]).
     #[must_use]
     pub fn without_layers(self) -> Self {
         Self { layers: false, ..self }

@@ -138,7 +138,7 @@ use hold::StartHold;
 use lanes::Lanes;
 
 id!(
-    /// A wall-clock time, in nanoseconds since 1970. Unlike [`Time`](crate::time::Time), it has a meaning after a restart.
+    /// A wall-clock time, in nanoseconds since 1970. Unlike [`Time`], it has a meaning after a restart.
     WallTime(u64),
     "ns-"
 );

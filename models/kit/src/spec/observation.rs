@@ -15,7 +15,7 @@ pub enum Event<'a, S: Spec> {
     /// The machine received `Start`.
     Started,
     /// The machine received a message, possibly from its own node. A message that it does not
-    /// [admit](Machine::admit_message) causes no event.
+    /// [admit](quorate::machine::Machine::admit_message) causes no event.
     Received {
         /// The sender.
         from: NodeId,
