@@ -428,8 +428,6 @@ where
         if peer.contains(SHAPES) { Some(message) } else { message.for_older(peer) }
     }
 
-    /// Identifies this process by its epoch instead of a store id. A process that runs on a copy of our
-    /// directory would have the same store id, and peers could not distinguish the two (see `copies.rs`).
     /// `testing::Node` passes a seed of 0 at each restart. So we also take a step of a full-period linear
     /// congruential generator, which produces every 64-bit value before it repeats one.
     fn seed_config(incarnation: &mut Incarnation, seed: u64) {
@@ -437,6 +435,8 @@ where
         incarnation.epoch.0 = next ^ seed;
     }
 
+    /// Identifies this process by its epoch instead of a store id. A process that runs on a copy of our
+    /// directory would have the same store id, and peers could not distinguish the two (see `copies.rs`).
     fn origin(&self) -> Option<Origin> {
         Some(Origin::new(self.actor().epoch.0, None))
     }

@@ -567,7 +567,8 @@ impl<C: Payload> Raft<C> {
         let is_due = !self.gathered.is_empty() && !self.is_change_due() && !self.is_busy();
         let appended = is_due && self.append_gathered(cx);
         let slots = if advanced || appended { 0..self.members_len() } else { slot..slot + 1 };
-        let (own, voters) = (self.own_slot(), self.membership().voters());
+        let own = self.own_slot();
+        let voters = self.membership().voters();
         for slot in slots.filter(|slot| Some(*slot) != own) {
             if !voters.contains(slot) {
                 self.retire_if_done(slot, cx);

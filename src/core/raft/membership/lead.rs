@@ -65,7 +65,8 @@ impl<C: Payload> Raft<C> {
 
     pub(super) fn accept_change(&mut self, id: RequestId, members: Membership, cx: &mut impl Context<Self>) {
         self.append_members(members, cx);
-        let (index, term) = (self.last().index, self.term);
+        let index = self.last().index;
+        let term = self.term;
         cx.notify(Notice::Accepted { id, index, term });
         if !self.layer.tracks_requests {
             let accepted_at = cx.now();

@@ -73,7 +73,7 @@ pub trait DiskStateMachine: Sized + Send + 'static {
     ///
     /// [`Encoding`] lists the types that each format can read. The default cannot read a `serde_json::Value`.
     const ENCODING: Encoding = Encoding::Checked;
-    /// As [`StateMachine::APPLICATION`].
+    /// The name of your application, which keeps another one from opening its data. See [`StateMachine::APPLICATION`].
     const APPLICATION: &'static str = "";
 
     /// Opens the database in `directory`, or creates it if that is empty. Returns it with a reader, and with the stamp of its last
