@@ -1,17 +1,17 @@
 //! The event loop: one task that steps any number of machines.
 //!
-//! A *lane* is one machine with its ledger and its inbox. A plain node has one lane, and a host has one for
-//! each Raft group. To *visit* a lane is to let it process its inputs and timers. Other tasks ask for a visit
-//! with a *call*.
+//! A [`Runnable`] is one machine with its ledger and its inbox. A plain node has one runnable, and a host has
+//! one for each Raft group. To *visit* a runnable is to let it process its inputs and timers. Other tasks ask
+//! for a visit with a *call*.
 //!
 //! A round of the loop has three parts:
-//! 1. Lanes with [urgent](crate::machine::Machine::is_urgent) messages, such as heartbeats, process those.
-//! 2. Lanes with other inputs take turns, for one [`SLICE`] in total. A lane that is not finished goes to the
-//!    back of the queue.
-//! 3. Lanes with due timers process those.
+//! 1. Runnables with [urgent](crate::machine::Machine::is_urgent) messages, such as heartbeats, process those.
+//! 2. Runnables with other inputs take turns, for one [`SLICE`] in total. A runnable that is not finished
+//!    goes to the back of the queue.
+//! 3. Runnables with due timers process those.
 //!
-//! So a heartbeat waits for about one slice and one step, however many lanes are busy. An idle lane costs
-//! nothing between its timers.
+//! So a heartbeat waits for about one slice and one step, however many runnables are busy. An idle runnable
+//! costs nothing between its timers.
 
 mod backpressure;
 pub(super) mod disk;
@@ -74,24 +74,24 @@ where
 }
 
 /// A machine, as the loop sees it.
-pub(super) trait Lane: Send {
-    /// Steps the machine. Returns `None` once the lane has stopped.
+pub(super) trait Runnable: Send {
+    /// Steps the machine. Returns `None` once the runnable has stopped.
     fn visit(&mut self, visit: Visit) -> Option<Outlook>;
 
     fn stop(&self, stop: Stop);
 }
 
-/// Which inputs a lane processes during a visit.
+/// Which inputs a runnable processes during a visit.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Visit {
     /// Only urgent messages, and due timers other than those that continue long work (see
-    /// `Application::is_work`).
+    /// `NoticeHandler::is_work`).
     Urgent,
     /// All inputs and timers, for a [`SLICE`].
     Full,
 }
 
-/// When a lane needs its next visit.
+/// When a runnable needs its next visit.
 pub(super) struct Outlook {
     /// When its next timer is due, not counting timers that continue long work.
     pub(super) timer: Option<Time>,
@@ -99,17 +99,17 @@ pub(super) struct Outlook {
     pub(super) work: Option<Time>,
 }
 
-/// The number of a lane. It is never reused.
+/// The number of a runnable. It is never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct LaneId(u64);
+pub(super) struct RunnableId(u64);
 
-/// A request to visit a lane, because it has new input.
-pub(super) type Call = (LaneId, Visit);
+/// A request to visit a runnable, because it has new input.
+pub(super) type Call = (RunnableId, Visit);
 
-/// The handle through which other tasks add lanes, request visits, and stop the loop.
+/// The handle through which other tasks add runnables, request visits, and stop the loop.
 pub(super) struct LoopHandle {
     news: Monitor<News>,
-    lanes: AtomicU64,
+    runnables: AtomicU64,
     runtime: Runtime,
     origin: Time,
     /// Keeps a paused test clock from advancing between the end of the loop and the publication of the
@@ -122,7 +122,7 @@ pub(super) struct LoopHandle {
 struct News {
     /// The requested visits. Each inbox has at most one call of each kind here, so this is bounded.
     calls: Vec<Call>,
-    arrivals: Vec<(LaneId, Box<dyn Lane>)>,
+    arrivals: Vec<(RunnableId, Box<dyn Runnable>)>,
     stop: Option<Stop>,
 }
 
@@ -136,14 +136,14 @@ impl LoopHandle {
     pub(super) fn new(runtime: &Runtime) -> Arc<Self> {
         Arc::new(Self {
             news: Monitor::default(),
-            lanes: AtomicU64::new(0),
+            runnables: AtomicU64::new(0),
             runtime: runtime.clone(),
             origin: runtime.now(),
             stop_hold: Mutex::default(),
         })
     }
 
-    /// The clock of all lanes. It starts at zero when the node starts, and applications may rely on that to
+    /// The clock of all runnables. It starts at zero when the node starts, and applications may rely on that to
     /// compute the deadlines in their requests.
     pub(super) fn now(&self) -> Time {
         Time::ZERO.after(self.runtime.since(self.origin))
@@ -154,21 +154,21 @@ impl LoopHandle {
         *lock(&self.stop_hold) = ClockHold::default();
     }
 
-    pub(super) fn next_id(&self) -> LaneId {
-        LaneId(self.lanes.fetch_add(1, Ordering::Relaxed))
+    pub(super) fn next_id(&self) -> RunnableId {
+        RunnableId(self.runnables.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// Hands a lane to the loop. If the loop is stopping, the lane is stopped and dropped.
-    pub(super) fn add(&self, id: LaneId, lane: Box<dyn Lane>) {
+    /// Hands a runnable to the loop. If the loop is stopping, the runnable is stopped and dropped.
+    pub(super) fn add(&self, id: RunnableId, runnable: Box<dyn Runnable>) {
         let refused = self.news.change(|news| {
             if let Some(stop) = &news.stop {
-                return Some((lane, stop.clone()));
+                return Some((runnable, stop.clone()));
             }
-            news.arrivals.push((id, lane));
+            news.arrivals.push((id, runnable));
             None
         });
-        if let Some((lane, stop)) = refused {
-            lane.stop(stop);
+        if let Some((runnable, stop)) = refused {
+            runnable.stop(stop);
         }
     }
 
@@ -179,7 +179,7 @@ impl LoopHandle {
         }
     }
 
-    /// Stops the loop and all lanes.
+    /// Stops the loop and all runnables.
     pub(super) fn stop(&self, stop: Stop) {
         self.news.change(|news| stop.record(&mut news.stop));
     }
@@ -198,18 +198,18 @@ impl LoopHandle {
     }
 }
 
-/// Hooks for the resources that all lanes of a loop share.
+/// Hooks for the resources that all runnables of a loop share.
 pub(super) trait Commons: Send {
-    /// Called at the end of each round, to send the messages and disk jobs that the lanes have buffered.
+    /// Called at the end of each round, to send the messages and disk jobs that the runnables have buffered.
     fn flush(&mut self) {}
 
-    /// Disposes of a lane that has stopped.
-    fn retire(&mut self, lane: Box<dyn Lane>);
+    /// Disposes of a runnable that has stopped.
+    fn retire(&mut self, runnable: Box<dyn Runnable>);
 }
 
 struct Slot {
-    lane: Box<dyn Lane>,
-    /// The time of this lane's entry in `timers`. We only ever move it earlier, and accept a needless visit.
+    runnable: Box<dyn Runnable>,
+    /// The time of this runnable's entry in `timers`. We only ever move it earlier, and accept a needless visit.
     /// That way a timer that is postponed again and again, like an election timer, costs no updates.
     wake_at: Option<Time>,
     /// Whether it is in `backlog`.
@@ -220,11 +220,11 @@ struct Slot {
 pub(super) struct EventLoop {
     loop_handle: Arc<LoopHandle>,
     runtime: Runtime,
-    /// Timers are rounded up to a multiple of this, so that many lanes share a wake-up and a write to each peer.
+    /// Timers are rounded up to a multiple of this, so that many runnables share a wake-up and a write to each peer.
     grid: Duration,
-    slots: BTreeMap<LaneId, Slot>,
-    timers: BTreeSet<(Time, LaneId)>,
-    backlog: VecDeque<LaneId>,
+    slots: BTreeMap<RunnableId, Slot>,
+    timers: BTreeSet<(Time, RunnableId)>,
+    backlog: VecDeque<RunnableId>,
     commons: Box<dyn Commons>,
 }
 
@@ -253,7 +253,7 @@ impl EventLoop {
             self.runtime.yield_if(|| timeout.is_zero() || loop_handle.news.read(News::is_ready)).await;
             let take = loop_handle.news.until(|news| {
                 news.is_ready().then(|| {
-                    // If the loop must stop, leave `news` alone. Our `Drop` stops the lanes that are still in
+                    // If the loop must stop, leave `news` alone. Our `Drop` stops the runnables that are still in
                     // `arrivals`.
                     if news.stop.is_none() {
                         core::mem::swap(news, &mut taken);
@@ -272,8 +272,8 @@ impl EventLoop {
     /// messages and timers, which determines the next slice.
     fn round(&mut self, news: &mut News, slice: Duration) -> Duration {
         let began = Stopwatch::start();
-        for (id, lane) in news.arrivals.drain(..) {
-            self.slots.insert(id, Slot { lane, wake_at: None, is_queued: false });
+        for (id, runnable) in news.arrivals.drain(..) {
+            self.slots.insert(id, Slot { runnable, wake_at: None, is_queued: false });
             self.enqueue(id);
         }
         for (id, visit) in news.calls.drain(..) {
@@ -294,7 +294,7 @@ impl EventLoop {
             }
         }
         let now = self.loop_handle.now();
-        // Bound the iterations by the number of timers. Otherwise a lane that keeps setting a timer with no
+        // Bound the iterations by the number of timers. Otherwise a runnable that keeps setting a timer with no
         // delay could keep this round from ending.
         for _ in 0..self.timers.len() {
             let Some((due, id)) = self.timers.first().copied().filter(|(due, _)| *due <= now) else { break };
@@ -306,24 +306,24 @@ impl EventLoop {
         began.elapsed().saturating_sub(turns)
     }
 
-    fn enqueue(&mut self, id: LaneId) {
+    fn enqueue(&mut self, id: RunnableId) {
         if let Some(slot) = self.slots.get_mut(&id).filter(|slot| !slot.is_queued) {
             slot.is_queued = true;
             self.backlog.push_back(id);
         }
     }
 
-    /// Visits a lane, and schedules its next visit. A panic stops only this lane.
-    fn visit(&mut self, id: LaneId, visit: Visit) {
-        let Some(Slot { lane, wake_at, .. }) = self.slots.get_mut(&id) else { return };
-        let outlook = catch_unwind(AssertUnwindSafe(|| lane.visit(visit))).unwrap_or_else(|_| {
-            lane.stop(Stop::Failed(NodeError::Panicked("machine")));
+    /// Visits a runnable, and schedules its next visit. A panic stops only this runnable.
+    fn visit(&mut self, id: RunnableId, visit: Visit) {
+        let Some(Slot { runnable, wake_at, .. }) = self.slots.get_mut(&id) else { return };
+        let outlook = catch_unwind(AssertUnwindSafe(|| runnable.visit(visit))).unwrap_or_else(|_| {
+            runnable.stop(Stop::Failed(NodeError::Panicked("machine")));
             None
         });
         let Some(Outlook { timer, work }) = outlook else {
-            if let Some(Slot { lane, wake_at, .. }) = self.slots.remove(&id) {
+            if let Some(Slot { runnable, wake_at, .. }) = self.slots.remove(&id) {
                 wake_at.inspect(|at| _ = self.timers.remove(&(*at, id)));
-                self.commons.retire(lane);
+                self.commons.retire(runnable);
             }
             return;
         };
@@ -344,7 +344,7 @@ fn round_up(due: Time, grid: Duration) -> Time {
     Time(due.0.checked_next_multiple_of(nanos(grid)).unwrap_or(due.0))
 }
 
-/// Stops all lanes, even if the loop ends through a panic or because its runtime shuts down.
+/// Stops all runnables, even if the loop ends through a panic or because its runtime shuts down.
 impl Drop for EventLoop {
     fn drop(&mut self) {
         *lock(&self.loop_handle.stop_hold) = self.loop_handle.runtime.hold_clock();
@@ -353,10 +353,10 @@ impl Drop for EventLoop {
         let (stop, arrivals) = self.loop_handle.news.change(|news| {
             (news.stop.get_or_insert(Stop::Failed(cause)).clone(), core::mem::take(&mut news.arrivals))
         });
-        let running = core::mem::take(&mut self.slots).into_values().map(|slot| slot.lane);
-        for lane in running.chain(arrivals.into_iter().map(|(_, lane)| lane)) {
-            lane.stop(stop.clone());
-            self.commons.retire(lane);
+        let running = core::mem::take(&mut self.slots).into_values().map(|slot| slot.runnable);
+        for runnable in running.chain(arrivals.into_iter().map(|(_, runnable)| runnable)) {
+            runnable.stop(stop.clone());
+            self.commons.retire(runnable);
         }
     }
 }

@@ -32,7 +32,7 @@ use crate::driver::adapter::running::{RunningNode, forward_lifecycle};
 use crate::driver::event_loop::error::{NodeError, RequestError, StartError};
 use crate::driver::event_loop::health::NodeHealth;
 use crate::driver::event_loop::node::{Handle, Shared, launch};
-use crate::driver::event_loop::stepper::Application;
+use crate::driver::event_loop::stepper::NoticeHandler;
 use crate::driver::network::endpoint::Endpoint;
 use crate::driver::network::options::Options;
 use crate::driver::runtime::lock;
@@ -370,7 +370,7 @@ struct Waiting {
 /// Passes notices to the callers that wait for them.
 struct Dispatcher(Arc<Mutex<Waiting>>);
 
-impl Application<Node> for Dispatcher {
+impl NoticeHandler<Node> for Dispatcher {
     #[warn(clippy::wildcard_enum_match_arm)]
     fn on_notice(&mut self, notice: Notice<Bytes>, _: &Shared<Node>) {
         let (id, result) = match notice {

@@ -11,7 +11,7 @@ use crate::crdt::sync::{AntiEntropy, Changes, Notice};
 use crate::crdt::{Crdt, Refusal};
 use crate::driver::adapter::reply::Promise;
 use crate::driver::event_loop::node::Shared;
-use crate::driver::event_loop::stepper::Application;
+use crate::driver::event_loop::stepper::NoticeHandler;
 use crate::driver::runtime::{Callers, lock, print_problem};
 use crate::id::{NodeId, RequestId};
 
@@ -150,7 +150,7 @@ impl<S: Syncable> Router<S> {
     }
 }
 
-impl<S: Syncable> Application<AntiEntropy<S>> for Router<S> {
+impl<S: Syncable> NoticeHandler<AntiEntropy<S>> for Router<S> {
     #[warn(clippy::wildcard_enum_match_arm)]
     fn on_notice(&mut self, notice: Notice<S>, shared: &Shared<AntiEntropy<S>>) {
         match notice {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::error::{NodeError, RequestError};
-use super::{Call, Driven, LaneId, LoopHandle, Visit};
+use super::{Call, Driven, LoopHandle, RunnableId, Visit};
 use crate::driver::network::listener::{Remote, Sink};
 use crate::driver::runtime::limits::Limits;
 use crate::driver::runtime::monitor::Monitor;
@@ -50,7 +50,7 @@ impl Stop {
 struct Queues<Mc: Machine> {
     inputs: Burst<Mc>,
     stop: Option<Stop>,
-    lane: LaneId,
+    id: RunnableId,
     /// For each kind of [`Visit`], whether one has been requested and has not happened yet.
     is_called: [bool; 2],
     patience: Patience<Mc::Message>,
@@ -59,7 +59,7 @@ struct Queues<Mc: Machine> {
 impl<Mc: Machine> Queues<Mc> {
     fn call(&mut self, visit: Visit, calls: &mut Calls) {
         if !core::mem::replace(&mut self.is_called[visit as usize], true) {
-            calls.push((self.lane, visit));
+            calls.push((self.id, visit));
         }
     }
 
@@ -121,25 +121,25 @@ impl<Mc: Machine> Burst<Mc> {
 pub(in crate::driver) struct Inbox<Mc: Machine> {
     queues: Monitor<Queues<Mc>>,
     pub(in crate::driver) loop_handle: Arc<LoopHandle>,
-    pub(super) lane: LaneId,
+    pub(super) id: RunnableId,
     messages_max: usize,
     requests_max: usize,
 }
 
 impl<Mc: Machine> Inbox<Mc> {
     pub(super) fn new(loop_handle: Arc<LoopHandle>, limits: &Limits) -> Self {
-        let lane = loop_handle.next_id();
+        let id = loop_handle.next_id();
         let queues = Monitor::new(Queues {
             inputs: Burst::default(),
             stop: None,
-            lane,
+            id,
             is_called: [false; 2],
             patience: None,
         });
         Self {
             queues,
             loop_handle,
-            lane,
+            id,
             messages_max: limits.messages_in.max(1),
             requests_max: limits.requests.max(1),
         }

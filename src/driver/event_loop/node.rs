@@ -11,8 +11,8 @@ use super::disk::{self, DiskState, Job, Jobs};
 use super::drain::Drain;
 use super::error::{NodeError, RequestError, StartError};
 use super::inbox::{Inbox, Stop};
-use super::stepper::{Application, Outlet, Stepper};
-use super::{Commons, Driven, EventLoop, Lane, LoopHandle};
+use super::stepper::{NoticeHandler, Outlet, Stepper};
+use super::{Commons, Driven, EventLoop, LoopHandle, Runnable};
 use crate::driver::network::Network;
 use crate::driver::network::endpoint::Endpoint;
 use crate::driver::network::options::Options;
@@ -72,9 +72,9 @@ pub(in crate::driver) fn launch<Mc: Driven>(
     options: Options,
     machine: Mc,
     store: impl Store<Mc::Cell, Mc::Entry> + 'static,
-    application: impl Application<Mc>,
+    handler: impl NoticeHandler<Mc>,
 ) -> Result<Handle<Mc>, StartError> {
-    launch_gauged(options, machine, store, application, None)
+    launch_gauged(options, machine, store, handler, None)
 }
 
 /// Like [`launch`]. With a `gauge`, the disk thread also measures the used and free space.
@@ -82,7 +82,7 @@ pub(in crate::driver) fn launch_gauged<Mc: Driven>(
     mut options: Options,
     machine: Mc,
     store: impl Store<Mc::Cell, Mc::Entry> + 'static,
-    application: impl Application<Mc>,
+    handler: impl NoticeHandler<Mc>,
     gauge: Option<Gauge>,
 ) -> Result<Handle<Mc>, StartError> {
     let me = options.identity.node;
@@ -117,7 +117,7 @@ pub(in crate::driver) fn launch_gauged<Mc: Driven>(
     })?;
     let outlet =
         Box::new(Direct { peers: Arc::clone(&network.peers), disk, runtime: options.runtime.clone() });
-    Stepper::start(machine, Arc::clone(&shared), Box::new(application), outlet, &options.limits);
+    Stepper::start(machine, Arc::clone(&shared), Box::new(handler), outlet, &options.limits);
     let alone = Box::new(Alone(Arc::clone(&loop_handle)));
     let event_loop = EventLoop::new(loop_handle, options.runtime.clone(), Duration::ZERO, alone);
     let connected = network.connect(options, Arc::clone(&shared.inbox) as _);
@@ -134,7 +134,7 @@ pub(in crate::driver) fn launch_gauged<Mc: Driven>(
 struct Alone(Arc<LoopHandle>);
 
 impl Commons for Alone {
-    fn retire(&mut self, _lane: Box<dyn Lane>) {
+    fn retire(&mut self, _runnable: Box<dyn Runnable>) {
         self.0.stop(Stop::Requested);
     }
 }
@@ -242,7 +242,7 @@ impl<Mc: Driven> Shared<Mc> {
 /// Queues all notices for [`Notices`].
 struct Queueing;
 
-impl<Mc: Driven> Application<Mc> for Queueing {
+impl<Mc: Driven> NoticeHandler<Mc> for Queueing {
     fn on_notice(&mut self, notice: Mc::Notice, node: &Shared<Mc>) {
         node.backpressure.notice_sent();
         // Backpressure bounds this queue: no notice is dropped.

@@ -9,7 +9,7 @@ use super::disk::Job;
 use super::drain::Ticket;
 use super::inbox::{Burst, Patience, Stop};
 use super::node::Shared;
-use super::{Driven, Lane, Outlook, SLICE, Visit};
+use super::{Driven, Outlook, Runnable, SLICE, Visit};
 use crate::driver::network::listener::Remote;
 use crate::driver::runtime::limits::Limits;
 use crate::driver::runtime::{Stopwatch, random};
@@ -24,13 +24,13 @@ use crate::time::Time;
 const TIMERS_MAX: usize = 64;
 
 /// The receiver of a node's notices. It runs inside the event loop, so it must not block. It is dropped when the node stops.
-pub(in crate::driver) trait Application<Mc: Driven>: Send + 'static {
+pub(in crate::driver) trait NoticeHandler<Mc: Driven>: Send + 'static {
     fn on_notice(&mut self, notice: Mc::Notice, node: &Shared<Mc>);
 
     /// The event loop has processed a burst of inputs.
     fn after_burst(&mut self) {}
 
-    /// Shows the machine to the application after each visit, for metrics. Its state may not be durable yet.
+    /// Shows the machine to the handler after each visit, for metrics. Its state may not be durable yet.
     fn observe(&mut self, _machine: &Mc) {}
 
     /// Selects the urgent messages that need not wake the event loop, given the current state of `machine`.
@@ -63,7 +63,7 @@ pub(in crate::driver) trait Outlet<M, V, E>: Send {
 pub(in crate::driver) struct Stepper<Mc: Driven> {
     node: TypedNode<Mc>,
     shared: Arc<Shared<Mc>>,
-    application: Box<dyn Application<Mc>>,
+    handler: Box<dyn NoticeHandler<Mc>>,
     /// Declared after `node` and `application`, so that it is dropped after them. Dropping it tells the disk
     /// thread to complete the stop.
     outlet: Box<dyn Outlet<Mc::Message, Mc::Cell, Mc::Entry>>,
@@ -79,7 +79,7 @@ pub(in crate::driver) struct Stepper<Mc: Driven> {
     repair_ticket: Option<Ticket>,
 }
 
-impl<Mc: Driven> Lane for Stepper<Mc> {
+impl<Mc: Driven> Runnable for Stepper<Mc> {
     fn visit(&mut self, visit: Visit) -> Option<Outlook> {
         if !core::mem::replace(&mut self.is_started, true) {
             node::start(&mut self.node, self.shared.now());
@@ -101,16 +101,16 @@ impl<Mc: Driven> Lane for Stepper<Mc> {
         }
         if self.burst.is_empty() {
             self.begin_batch();
-            self.application.after_burst();
+            self.handler.after_burst();
         }
         self.intake = self.shared.backpressure.accepts_input(self.intake);
-        self.application.observe(self.node.machine());
-        let patience = self.application.patience(self.node.machine());
+        self.handler.observe(self.node.machine());
+        let patience = self.handler.patience(self.node.machine());
         if core::mem::replace(&mut self.is_patient, patience.is_some()) != patience.is_some() {
             self.shared.inbox.set_patience(patience);
         }
         let has_backlog = is_resumed || !self.burst.is_empty();
-        let due = |is_work| node::next_timer(&self.node, |timer| self.application.is_work(timer) == is_work);
+        let due = |is_work| node::next_timer(&self.node, |timer| self.handler.is_work(timer) == is_work);
         let timer = due(false).into_iter().chain(self.shared.drain.check()).min();
         Some(Outlook { timer, work: if has_backlog { Some(Time::ZERO) } else { due(true) } })
     }
@@ -125,7 +125,7 @@ impl<Mc: Driven> Stepper<Mc> {
     pub(in crate::driver) fn start(
         machine: Mc,
         shared: Arc<Shared<Mc>>,
-        application: Box<dyn Application<Mc>>,
+        handler: Box<dyn NoticeHandler<Mc>>,
         outlet: Box<dyn Outlet<Mc::Message, Mc::Cell, Mc::Entry>>,
         limits: &Limits,
     ) {
@@ -133,11 +133,11 @@ impl<Mc: Driven> Stepper<Mc> {
         let node = TypedNode::new(shared.peers.me(), machine, random())
             .with_wire_encoding(limits.message_bytes as usize)
             .with_batch_records(limits.batch_records);
-        let repair_ticket = shared.drain.accept().filter(|_| application.repairs_before_stop());
+        let repair_ticket = shared.drain.accept().filter(|_| handler.repairs_before_stop());
         let stepper = Self {
             node,
             shared,
-            application,
+            handler,
             outlet,
             burst: Burst::default(),
             is_started: false,
@@ -145,7 +145,7 @@ impl<Mc: Driven> Stepper<Mc> {
             intake: true,
             repair_ticket,
         };
-        inbox.loop_handle.add(inbox.lane, Box::new(stepper));
+        inbox.loop_handle.add(inbox.id, Box::new(stepper));
     }
 
     /// Takes all inputs that wait, and begins to step them. Returns `None` if the node is stopping.
@@ -216,7 +216,7 @@ impl<Mc: Driven> Stepper<Mc> {
         self.step_urgent_messages();
         for _ in 0..TIMERS_MAX {
             let mut expire = |is_work| {
-                let wanted = |timer| self.application.is_work(timer) == is_work;
+                let wanted = |timer| self.handler.is_work(timer) == is_work;
                 node::expire(&mut self.node, now, wanted, || self.shared.now())
             };
             if !(expire(false) || (visit == Visit::Full && expire(true))) {
@@ -240,7 +240,7 @@ impl<Mc: Driven> Stepper<Mc> {
                 }
                 Some(Departure::Notify(notice)) => {
                     self.shared.counters.notices.increment();
-                    self.application.on_notice(notice, &self.shared);
+                    self.handler.on_notice(notice, &self.shared);
                 }
                 Some(Departure::Load(..)) | None => break,
             }

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use super::{Bytes, Call, CallError, Cause, Method, NAME_END, Node};
 use crate::driver::event_loop::drain::Ticket;
 use crate::driver::event_loop::node::Shared;
-use crate::driver::event_loop::stepper::Application;
+use crate::driver::event_loop::stepper::NoticeHandler;
 use crate::driver::runtime::monitor::{Monitor, block_on};
 use crate::driver::runtime::{Pool, Runtime, catching, either, lock};
 use crate::id::NodeId;
@@ -205,7 +205,7 @@ impl Dispatcher {
     }
 }
 
-impl Application<RpcNode<Bytes>> for Dispatcher {
+impl NoticeHandler<RpcNode<Bytes>> for Dispatcher {
     #[warn(clippy::wildcard_enum_match_arm)]
     fn on_notice(&mut self, notice: Notice<Bytes>, shared: &Shared<RpcNode<Bytes>>) {
         match notice {

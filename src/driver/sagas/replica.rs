@@ -12,7 +12,7 @@ use super::{Error, Setup, stamped};
 use crate::config::{ConfigError, Member};
 use crate::driver::event_loop::error::StartError;
 use crate::driver::event_loop::node::{Shared, launch};
-use crate::driver::event_loop::stepper::Application;
+use crate::driver::event_loop::stepper::NoticeHandler;
 use crate::driver::runtime::{random, reached};
 use crate::driver::service::cluster::{Clustered, Watched};
 use crate::driver::service::{self, Cluster, Location, transport};
@@ -227,7 +227,7 @@ struct ReplicaRouter {
     excluded: Option<Error>,
 }
 
-impl Application<Watched<Gateway>> for ReplicaRouter {
+impl NoticeHandler<Watched<Gateway>> for ReplicaRouter {
     fn on_notice(&mut self, notice: gateway::Notice, node: &Shared<Watched<Gateway>>) {
         let router = &mut self.router;
         match notice {

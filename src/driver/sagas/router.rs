@@ -11,7 +11,7 @@ use crate::driver::adapter::reply::Promise;
 use crate::driver::event_loop::Driven;
 use crate::driver::event_loop::drain::Ticket;
 use crate::driver::event_loop::node::Shared;
-use crate::driver::event_loop::stepper::Application;
+use crate::driver::event_loop::stepper::NoticeHandler;
 use crate::driver::network::options::Options;
 use crate::driver::runtime::{Callers, catch_unwind, lock};
 #[cfg(feature = "raft")]
@@ -343,7 +343,7 @@ impl Drop for Router {
     }
 }
 
-impl Application<Engine> for Router {
+impl NoticeHandler<Engine> for Router {
     fn on_notice(&mut self, notice: Notice, node: &Shared<Engine>) {
         self.route(notice, node, core::convert::identity);
     }

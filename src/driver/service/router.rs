@@ -19,7 +19,7 @@ use super::session::Closer;
 use crate::driver::event_loop::error::NodeError;
 use crate::driver::event_loop::inbox::{Patience, Stop};
 use crate::driver::event_loop::node::Shared;
-use crate::driver::event_loop::stepper::Application;
+use crate::driver::event_loop::stepper::NoticeHandler;
 use crate::driver::runtime::monitor::Channel;
 use crate::driver::runtime::{Callers, Runtime, lock, report_defect};
 use crate::id::{GroupId, NodeId, RequestId};
@@ -283,7 +283,7 @@ impl Router {
     }
 }
 
-impl Application<Hosted> for Router {
+impl NoticeHandler<Hosted> for Router {
     fn on_notice(&mut self, report: Report, node: &Shared<Hosted>) {
         match report {
             Report::Replica(notice) => self.route(notice, node),

@@ -10,7 +10,7 @@ use super::{Event, OnEvent, ResourceError, Role, TxId, Vote, Work};
 use crate::driver::event_loop::error::NodeError;
 use crate::driver::event_loop::inbox::Stop;
 use crate::driver::event_loop::node::Shared;
-use crate::driver::event_loop::stepper::Application;
+use crate::driver::event_loop::stepper::NoticeHandler;
 use crate::driver::runtime::{Pool, Runtime, Tasks, catching, lock};
 use crate::id::NodeId;
 use crate::internal::commit::{
@@ -241,7 +241,7 @@ pub(super) struct Router<W: Work> {
     pub(super) has_peers: bool,
 }
 
-impl<W: Work, M: Role<W>> Application<Host<W, M>> for Router<W> {
+impl<W: Work, M: Role<W>> NoticeHandler<Host<W, M>> for Router<W> {
     fn on_notice(&mut self, notice: Notice<W>, node: &Shared<Host<W, M>>) {
         self.calls.node.get_or_init(|| {
             let inbox = Arc::clone(&node.inbox);

@@ -13,7 +13,7 @@ use super::{Error, OnEvent, Reply, TxId, Work};
 use crate::commit::coordinator::Refusal;
 use crate::driver::adapter::reply::Promise;
 use crate::driver::event_loop::node::{Handle, Shared};
-use crate::driver::event_loop::stepper::Application;
+use crate::driver::event_loop::stepper::NoticeHandler;
 use crate::driver::service::Cluster;
 use crate::driver::service::cluster::{ClusterMonitor, Clustered, Watched};
 use crate::id::{NodeId, RequestId};
@@ -90,7 +90,7 @@ struct Router<W> {
     tasks: OnceLock<CallTasks>,
 }
 
-impl<W: Work> Application<Watched<Replica<W>>> for Router<W> {
+impl<W: Work> NoticeHandler<Watched<Replica<W>>> for Router<W> {
     fn on_notice(&mut self, notice: Notice, node: &Driver<W>) {
         match notice {
             Notice::Call { leader_epoch, resource, owner, tx, call, receipt } => {

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use super::disk_thread::Order;
 use crate::driver::event_loop::disk::Job;
 use crate::driver::event_loop::stepper::Outlet;
-use crate::driver::event_loop::{Commons, Lane};
+use crate::driver::event_loop::{Commons, Runnable};
 use crate::driver::network::peer::Dialect;
 use crate::driver::network::peers::Peers;
 use crate::driver::runtime::monitor::{Channel, Monitor, block_for, block_on};
@@ -179,17 +179,17 @@ impl Drop for GroupOutlet {
 /// timeout.
 pub(super) struct Yard {
     send_queue: Arc<SendQueue>,
-    retired: Arc<Channel<Box<dyn Lane>>>,
+    retired: Arc<Channel<Box<dyn Runnable>>>,
 }
 
 impl Yard {
     pub(super) fn start(send_queue: Arc<SendQueue>, me: NodeId) -> io::Result<Self> {
         let retired = Arc::new(Channel::new());
-        let lanes = Arc::clone(&retired);
+        let runnables = Arc::clone(&retired);
         let last = Arc::clone(&send_queue);
         spawn_thread(format!("{me}-retire"), move || {
-            while let Some(lane) = block_on(lanes.pop()) {
-                drop(catch_unwind(AssertUnwindSafe(|| drop(lane))));
+            while let Some(runnable) = block_on(runnables.pop()) {
+                drop(catch_unwind(AssertUnwindSafe(|| drop(runnable))));
             }
             last.order(Order::End);
         })?;
@@ -202,8 +202,8 @@ impl Commons for Yard {
         self.send_queue.flush();
     }
 
-    fn retire(&mut self, lane: Box<dyn Lane>) {
-        self.retired.push(lane, usize::MAX);
+    fn retire(&mut self, runnable: Box<dyn Runnable>) {
+        self.retired.push(runnable, usize::MAX);
     }
 }
 
