@@ -1,4 +1,4 @@
-//! A *lane* is a fair semaphore: it limits the requests that a node has in flight, and queues the others.
+//! A fair semaphore: it limits the requests that a node has in flight, and queues the others.
 
 use core::future::poll_fn;
 use core::task::{Poll, Waker};
@@ -7,37 +7,37 @@ use std::sync::{Mutex, MutexGuard};
 
 use crate::driver::runtime::lock;
 
-/// Each request has a weight, such as 1 or its bytes. The lane admits a request while the admitted ones weigh
-/// less than its capacity, so even a request that is heavier than the capacity gets its turn.
-pub(in crate::driver) struct Lane(Mutex<Traffic>);
+/// Each request has a weight, such as 1 or its bytes. The semaphore admits a request while the admitted ones
+/// weigh less than its capacity, so even a request that is heavier than the capacity gets its turn.
+pub(in crate::driver) struct Semaphore(Mutex<Traffic>);
 
 struct Traffic {
     capacity: usize,
-    /// The total weight of the admitted tickets.
+    /// The total weight of the admitted permits.
     admitted: usize,
-    /// The weight and the waker of each waiting ticket, by its number.
+    /// The weight and the waker of each waiting permit, by its number.
     waiting: BTreeMap<u64, (usize, Waker)>,
     last_number: u64,
     is_newest_first: bool,
 }
 
-/// A request's position in a lane, either waiting or admitted. Dropping an admitted ticket passes its share
-/// of the capacity to the next waiters.
-pub(in crate::driver) struct Ticket<'a> {
-    lane: &'a Lane,
+/// A request's position in a semaphore, either waiting or admitted. Dropping an admitted permit passes its
+/// share of the capacity to the next waiters.
+pub(in crate::driver) struct Permit<'a> {
+    semaphore: &'a Semaphore,
     number: u64,
     weight: usize,
-    /// How many tickets were waiting when this one joined, or `None` if it was admitted immediately.
+    /// How many permits were waiting when this one joined, or `None` if it was admitted immediately.
     pub(in crate::driver) ahead: Option<usize>,
 }
 
-impl Lane {
+impl Semaphore {
     pub(in crate::driver) const fn new(capacity: usize) -> Self {
         let waiting = BTreeMap::new();
         Self(Mutex::new(Traffic { capacity, admitted: 0, waiting, last_number: 0, is_newest_first: false }))
     }
 
-    pub(in crate::driver) fn join(&self, weight: usize) -> Ticket<'_> {
+    pub(in crate::driver) fn join(&self, weight: usize) -> Permit<'_> {
         let mut traffic = lock(&self.0);
         traffic.last_number += 1;
         let number = traffic.last_number;
@@ -47,7 +47,7 @@ impl Lane {
         } else {
             traffic.admitted += weight;
         }
-        Ticket { lane: self, number, weight, ahead }
+        Permit { semaphore: self, number, weight, ahead }
     }
 
     /// Changes the capacity, and the order in which waiters are admitted.
@@ -76,8 +76,8 @@ impl Traffic {
     }
 }
 
-/// Admits waiters until the lane is full. A waker runs the user's code, which could call back into the node.
-/// So here and below, we clone, wake and drop wakers only while the lock is not held.
+/// Admits waiters until the semaphore is full. A waker runs the user's code, which could call back into the
+/// node. So here and below, we clone, wake and drop wakers only while the lock is not held.
 fn fill(mut traffic: MutexGuard<'_, Traffic>) {
     let mut wakers = Vec::new();
     while traffic.admitted < traffic.capacity
@@ -89,24 +89,24 @@ fn fill(mut traffic: MutexGuard<'_, Traffic>) {
     wakers.into_iter().for_each(Waker::wake);
 }
 
-impl Ticket<'_> {
-    /// Waits until the ticket is admitted. Always combine this with a timeout: the admitted tickets may belong
+impl Permit<'_> {
+    /// Waits until the permit is admitted. Always combine this with a timeout: the admitted permits may belong
     /// to futures that their task is not polling, so waiting for them could deadlock.
     pub(in crate::driver) async fn turn(&self) {
         poll_fn(|cx| self.poll_turn(cx.waker().clone())).await;
     }
 
     fn poll_turn(&self, mut waker: Waker) -> Poll<()> {
-        let mut traffic = lock(&self.lane.0);
+        let mut traffic = lock(&self.semaphore.0);
         let Some((_, stored)) = traffic.waiting.get_mut(&self.number) else { return Poll::Ready(()) };
         core::mem::swap(stored, &mut waker);
         Poll::Pending
     }
 }
 
-impl Drop for Ticket<'_> {
+impl Drop for Permit<'_> {
     fn drop(&mut self) {
-        let mut traffic = lock(&self.lane.0);
+        let mut traffic = lock(&self.semaphore.0);
         if let Some(_waiter) = traffic.waiting.remove(&self.number) {
             drop(traffic);
         } else {

@@ -13,7 +13,7 @@ use super::session::Sessions;
 use super::watch::Watches;
 use crate::coordination::UnixMillis;
 use crate::coordination::keyspace::Keyspace;
-use crate::driver::adapter::lane::Lane;
+use crate::driver::adapter::lane::Semaphore;
 use crate::driver::adapter::running::{RunningNode, forward_lifecycle, forward_probes};
 use crate::driver::event_loop::error::{NodeError, StartError};
 use crate::driver::runtime::monitor::{Monitor, block_for};
@@ -46,10 +46,10 @@ pub(super) struct Shared {
     pub(super) sessions: Monitor<Sessions>,
     pub(super) renewals: Monitor<RenewalQueue<Renewal>>,
     pub(super) watches: Monitor<Watches>,
-    pub(super) writes: Lane,
+    pub(super) writes: Semaphore,
     pub(super) large_writes: LargeWrites,
-    pub(super) reads: Lane,
-    pub(super) local_reads: Lane,
+    pub(super) reads: Semaphore,
+    pub(super) local_reads: Semaphore,
     pub(super) backlog: Monitor<Backlog>,
 }
 
@@ -129,10 +129,10 @@ impl KeyspaceNode {
             sessions: Monitor::new(Sessions::new(client)),
             renewals: Monitor::default(),
             watches: Monitor::default(),
-            writes: Lane::new(WIDTH),
+            writes: Semaphore::new(WIDTH),
             large_writes: LargeWrites::new(),
-            reads: Lane::new(WIDTH),
-            local_reads: Lane::new(WIDTH),
+            reads: Semaphore::new(WIDTH),
+            local_reads: Semaphore::new(WIDTH),
             backlog: Monitor::default(),
         });
         let node = Self { shared, retry_timeout, owner };

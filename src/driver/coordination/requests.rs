@@ -54,12 +54,12 @@ impl KeyspaceNode {
         if let Query::Txn(txn) = &query {
             check_depth(txn)?;
         }
-        let _ticket = self.admit(&self.shared.reads).await;
+        let _permit = self.admit(&self.shared.reads).await;
         Ok(self.retry(|| self.service().read(query.clone())).await??)
     }
 
     pub(super) async fn read_local(&self, query: Query) -> Result<Answer, CoordinationError> {
-        let _ticket = self.admit(&self.shared.local_reads).await;
+        let _permit = self.admit(&self.shared.local_reads).await;
         Ok(self.retry(|| self.service().read_caught_up(query.clone())).await??)
     }
 
@@ -79,7 +79,7 @@ impl KeyspaceNode {
             Some(bytes) => Some(self.admit_large(bytes).await),
             None => None,
         };
-        let _ticket = self.admit(&self.shared.writes).await;
+        let _permit = self.admit(&self.shared.writes).await;
         if self.is_stopped() {
             return Err(STOPPED.into());
         }

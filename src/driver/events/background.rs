@@ -14,7 +14,7 @@ use super::queues::Lobbies;
 use super::version::KnownVersion;
 use super::wakeups::Subscribers;
 use super::{EventNode, EventReply};
-use crate::driver::adapter::lane::Lane;
+use crate::driver::adapter::lane::Semaphore;
 use crate::driver::event_loop::drain::Ticket;
 use crate::driver::runtime::monitor::Monitor;
 use crate::driver::runtime::{Boxed, Executor, catching, lock};
@@ -30,9 +30,9 @@ pub(super) struct Background {
     pub(super) subscribers: Monitor<Subscribers>,
     pub(super) lobbies: Mutex<Lobbies>,
     pub(super) version: KnownVersion,
-    /// The writes that the service has refused because it was full. This lane has no capacity of its own:
-    /// each write that leaves the service admits one waiter.
-    pub(super) refused_writes: Lane,
+    /// The writes that the service has refused because it was full. This semaphore has no capacity of its
+    /// own: each write that leaves the service admits one waiter.
+    pub(super) refused_writes: Semaphore,
     dropped_writes: Mutex<Budget>,
 }
 
@@ -69,7 +69,7 @@ impl Background {
             subscribers: Monitor::default(),
             lobbies: Mutex::default(),
             version: KnownVersion::default(),
-            refused_writes: Lane::new(0),
+            refused_writes: Semaphore::new(0),
             dropped_writes: Mutex::default(),
         })
     }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use super::EventReply;
 use super::background::Background;
 use super::wakeups::Watch;
-use crate::driver::adapter::lane::Ticket;
+use crate::driver::adapter::lane::Permit;
 use crate::driver::adapter::retry::retry;
 use crate::driver::adapter::running::{RunningNode, forward_lifecycle, forward_probes};
 use crate::driver::event_loop::error::{NodeError, StartError};
@@ -284,11 +284,11 @@ impl EventNode {
     async fn write(&self, command: EventCommand) -> Result<Outcome, Error> {
         let mut attempts = attempts_of(&command);
         let Background { executor, refused_writes, .. } = &*self.background;
-        let queued: Mutex<Option<Ticket<'_>>> = Mutex::new(None);
+        let queued: Mutex<Option<Permit<'_>>> = Mutex::new(None);
         let attempt = || async {
-            let ticket = lock(&queued).take();
-            if let Some(ticket) = ticket {
-                executor.timeout(queue_timeout(ticket.ahead.unwrap_or(0)), ticket.turn()).await;
+            let permit = lock(&queued).take();
+            if let Some(permit) = permit {
+                executor.timeout(queue_timeout(permit.ahead.unwrap_or(0)), permit.turn()).await;
             }
             let has_ticket = self.is_for_accepted.load(Ordering::Relaxed);
             let write = if has_ticket { Service::write_accepted } else { Service::write };
