@@ -4,8 +4,6 @@
 
 #[cfg(any(feature = "commit", feature = "crdt", feature = "leaderless"))]
 pub(super) mod fingerprint;
-#[cfg(any(feature = "coordination", feature = "events"))]
-pub(super) mod lane;
 #[cfg(any(feature = "commit", feature = "coordination", feature = "crdt", feature = "saga"))]
 pub(super) mod opening;
 pub(super) mod own_address;
@@ -17,6 +15,8 @@ pub(super) mod reply;
 #[cfg(any(feature = "coordination", feature = "events"))]
 pub(super) mod retry;
 pub mod running;
+#[cfg(any(feature = "coordination", feature = "events"))]
+pub(super) mod semaphore;
 
 /// Fills the arm that Rust demands in a `match` on a `#[non_exhaustive]` enum of the core.
 ///

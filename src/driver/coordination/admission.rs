@@ -11,7 +11,7 @@
 use std::sync::Mutex;
 
 use super::KeyspaceNode;
-use crate::driver::adapter::lane::{Permit, Semaphore};
+use crate::driver::adapter::semaphore::{Permit, Semaphore};
 use crate::driver::runtime::lock;
 use crate::internal::coordination::PutWindow;
 use crate::time::Time;

@@ -14,7 +14,7 @@ use super::queues::Lobbies;
 use super::version::KnownVersion;
 use super::wakeups::Subscribers;
 use super::{EventNode, EventReply};
-use crate::driver::adapter::lane::Semaphore;
+use crate::driver::adapter::semaphore::Semaphore;
 use crate::driver::event_loop::drain::Ticket;
 use crate::driver::runtime::monitor::Monitor;
 use crate::driver::runtime::{Boxed, Executor, catching, lock};
