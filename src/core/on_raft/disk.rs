@@ -16,7 +16,7 @@ use crate::durable::{Image, Record};
 use crate::id::LogId;
 use crate::raft::Index;
 use crate::replicated::Data;
-use crate::replicated::applier::Replicated;
+use crate::replicated::applier::AppliedState;
 use crate::replicated::codec::PartSource;
 use crate::wire::{EncodeError, Encoding};
 
@@ -48,7 +48,7 @@ impl<V, E> Default for Disk<V, E> {
     }
 }
 
-impl<V: Data + Clone, E: Data + Clone> Replicated for Disk<V, E> {
+impl<V: Data + Clone, E: Data + Clone> AppliedState for Disk<V, E> {
     type Command = Change<V, E>;
     type Response = ();
     type Parts = DiskParts<V, E>;

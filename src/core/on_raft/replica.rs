@@ -15,7 +15,7 @@ use crate::id::{NodeId, RequestId};
 use crate::ledger::{Output, OutputOf};
 use crate::machine::{Capabilities, Context, Effect, Input, InputOf, Machine, Origin, Release};
 use crate::raft::{self, Commands, Index, Position, Raft};
-use crate::replicated::applier::{Applier, Event, Host};
+use crate::replicated::applier::{Applier, Event, Owner};
 use crate::shared::Shared;
 use crate::versions::LEVELS;
 use crate::wire::Encoding;
@@ -434,7 +434,7 @@ impl<M: Replicated> OnRaft<M> {
     }
 }
 
-impl<M: Replicated> Host<ChangeOf<M>> for OnRaft<M> {
+impl<M: Replicated> Owner<ChangeOf<M>> for OnRaft<M> {
     const CHUNK_SAVED: Self::Message = Message::ChunkSaved;
 
     fn message(message: raft::Message<ChangeOf<M>>) -> Self::Message {

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use super::{ChangeOf, Disk, Replicated};
 use crate::durable::{DurableState, IDENTITY, Identity, Image, Recover, RecoverError, replay};
 use crate::raft::{self, Cell, Entry, EntryPayload, Index, LOG, Position, Raft, SNAPSHOT};
-use crate::replicated::applier::Replicated as _;
+use crate::replicated::applier::AppliedState as _;
 #[cfg(feature = "saga")]
 use crate::replicated::backup::BackupFault;
 use crate::replicated::codec::take_parts;

@@ -33,8 +33,8 @@ const SPREAD_PERCENT: u64 = 37;
 const SMALL_SNAPSHOT_BYTES: u64 = 64 << 20;
 
 /// The machine that contains an [`Applier`] with commands `C`.
-pub(crate) trait Host<C>: Machine<Cell = raft::Cell, Entry = raft::Entry<C>> {
-    /// The message that the host sends to itself to learn that a chunk is durable. When it arrives, the host
+pub(crate) trait Owner<C>: Machine<Cell = raft::Cell, Entry = raft::Entry<C>> {
+    /// The message that the owner sends to itself to learn that a chunk is durable. When it arrives, the owner
     /// must call [`Applier::save_chunk`].
     const CHUNK_SAVED: Self::Message;
 
@@ -50,7 +50,7 @@ pub(crate) trait Host<C>: Machine<Cell = raft::Cell, Entry = raft::Entry<C>> {
 }
 
 /// What an [`Applier`] applies entries to: a state machine, or a state machine wrapped in `Sessions`.
-pub(crate) trait Replicated {
+pub(crate) trait AppliedState {
     type Command;
     type Response;
     type Parts: PartSource;
@@ -72,7 +72,7 @@ pub(crate) trait Replicated {
     }
 }
 
-impl<S: super::StateMachine> Replicated for S {
+impl<S: super::StateMachine> AppliedState for S {
     type Command = S::Command;
     type Response = S::Response;
     type Parts = <S::Snapshot as IntoIterator>::IntoIter;
@@ -129,7 +129,7 @@ pub(crate) struct Applier<T, C, E> {
     pub(super) archive: Archive,
     /// The encoding of new snapshots. `None` at level 0, which supports only postcard.
     pub(super) encoding: Option<Encoding>,
-    /// The active level of the cluster (see `level.rs`). It stays 0 unless the host is a `Replica`.
+    /// The active level of the cluster (see `level.rs`). It stays 0 unless the owner is a `Replica`.
     pub(super) level: u32,
     /// If set, our heartbeat replies report priority 0, so that a leader does not hand over to us because of
     /// our configured priority.
@@ -170,7 +170,7 @@ pub(crate) enum Event<C, R> {
 
 impl<T, C> Applier<T, C, Encoder<T::Parts>>
 where
-    T: Replicated<Command = C>,
+    T: AppliedState<Command = C>,
     C: Payload,
 {
     /// `raft` must have been recovered with nothing applied.
@@ -202,9 +202,9 @@ where
         }
     }
 
-    /// Steps Raft, passes its effects on to the host, and queues its notices. Before its own step ends, the
-    /// host must call [`next_event`](Self::next_event) until that returns `None`.
-    pub(crate) fn step<H: Host<C>>(&mut self, input: InputOf<Raft<C>>, cx: &mut impl Context<H>) {
+    /// Steps Raft, passes its effects on to the owner, and queues its notices. Before its own step ends, the
+    /// owner must call [`next_event`](Self::next_event) until that returns `None`.
+    pub(crate) fn step<O: Owner<C>>(&mut self, input: InputOf<Raft<C>>, cx: &mut impl Context<O>) {
         let (is_leveled, (known, pages)) = (self.encoding.is_some(), self.archive.covered);
         let hides_priority = self.hides_priority || self.is_impaired;
         let level = self.level;
@@ -227,16 +227,16 @@ where
                 Effect::Send { to, message, release }
                     if (is_leveled || pages > 0) && snapshot_in(&message).is_some() =>
                 {
-                    Effect::Send { to, message: H::snapshot_message(message, level, pages), release }
+                    Effect::Send { to, message: O::snapshot_message(message, level, pages), release }
                 }
                 Effect::Send { to, mut message, release } => {
                     if hides_priority && let raft::Message::HeartbeatReply { priority, .. } = &mut message {
                         *priority = 0;
                     }
-                    Effect::Send { to, message: H::message(message), release }
+                    Effect::Send { to, message: O::message(message), release }
                 }
-                Effect::SetTimer { timer, after } => Effect::SetTimer { timer: H::timer(timer), after },
-                Effect::CancelTimer(timer) => Effect::CancelTimer(H::timer(timer)),
+                Effect::SetTimer { timer, after } => Effect::SetTimer { timer: O::timer(timer), after },
+                Effect::CancelTimer(timer) => Effect::CancelTimer(O::timer(timer)),
                 Effect::Load { log, from, upto } => Effect::Load { log, from, upto },
                 Effect::Notify { notice, release } => match &mut external {
                     Some(external) if External::concerns(&notice) => return external.push(notice),
@@ -247,16 +247,16 @@ where
         self.raft.step(input, &mut cx);
     }
 
-    pub(crate) fn request<H: Host<C>>(&mut self, request: Request<C>, cx: &mut impl Context<H>) {
+    pub(crate) fn request<O: Owner<C>>(&mut self, request: Request<C>, cx: &mut impl Context<O>) {
         self.step(Input::Request(request), cx);
     }
 
-    /// Applies the next committed entry, or processes Raft's notices until one concerns the host. If
+    /// Applies the next committed entry, or processes Raft's notices until one concerns the owner. If
     /// `may_apply` is false, committed entries stay in the backlog, unless that has grown too large.
-    pub(crate) fn next_event<H: Host<C>>(
+    pub(crate) fn next_event<O: Owner<C>>(
         &mut self,
         may_apply: bool,
-        cx: &mut impl Context<H>,
+        cx: &mut impl Context<O>,
     ) -> Option<Event<C, T::Response>> {
         loop {
             if (may_apply || self.is_overfull())
@@ -334,17 +334,17 @@ where
         Some(Event::Applied(command.map(|command| self.state.apply(index, command))))
     }
 
-    fn on_notice<H: Host<C>>(
+    fn on_notice<O: Owner<C>>(
         &mut self,
         notice: Notice<C>,
         release: Release,
-        cx: &mut impl Context<H>,
+        cx: &mut impl Context<O>,
     ) -> Option<Event<C, T::Response>> {
         match (notice, &self.work) {
             (Notice::Committed { entries, .. }, _) => self.backlog.push(entries),
             // Raft has taken the chunk, but it is not durable yet. `send` holds our message to ourselves back
             // until it is, and only then do we encode the next chunk. So one chunk is in memory at a time.
-            (Notice::SnapshotSaved { .. }, Work::Save { .. }) => cx.send(self.raft.id(), H::CHUNK_SAVED),
+            (Notice::SnapshotSaved { .. }, Work::Save { .. }) => cx.send(self.raft.id(), O::CHUNK_SAVED),
             (Notice::SnapshotSaved { .. }, _) => self.saved = self.saved.saturating_add(1),
             // A newer snapshot has arrived while we restore an older one. Don't start reading it yet: with
             // two reads in flight, we could take a chunk of one snapshot for a chunk of the other. Raft will
@@ -398,7 +398,7 @@ where
     }
 
     /// Gives up the snapshot that is being saved, and frees its chunks. Returns their size.
-    pub(super) fn abandon_save<H: Host<C>>(&mut self, cx: &mut impl Context<H>) -> Option<u64> {
+    pub(super) fn abandon_save<O: Owner<C>>(&mut self, cx: &mut impl Context<O>) -> Option<u64> {
         let Work::Save { .. } = self.work else { return None };
         self.work = Work::None;
         self.raft.abandon_snapshot().into_iter().for_each(|record| cx.persist(record));
@@ -425,7 +425,7 @@ where
     }
 
     /// Encodes and saves the next chunk, if a snapshot is being saved.
-    pub(crate) fn save_chunk<H: Host<C>>(&mut self, cx: &mut impl Context<H>) {
+    pub(crate) fn save_chunk<O: Owner<C>>(&mut self, cx: &mut impl Context<O>) {
         let Work::Save { index, pages, chunk, encoder } = &mut self.work else { return };
         let Some((data, is_last)) = encoder.next_chunk(self.raft.config().max_chunk_bytes) else {
             self.work = Work::SaveFailed;
@@ -451,16 +451,16 @@ where
         }
     }
 
-    fn begin_restore<H: Host<C>>(&mut self, snapshot: SnapshotInfo, cx: &mut impl Context<H>) {
+    fn begin_restore<O: Owner<C>>(&mut self, snapshot: SnapshotInfo, cx: &mut impl Context<O>) {
         (self.log_bytes, self.snapshot_bytes) = (0, 0);
         self.work = Work::Restore { snapshot, chunk: 0, state: self.state.empty(), bytes: Vec::new() };
         self.request(Request::ReadSnapshot { id: SNAPSHOT, index: snapshot.last.index, chunk: 0 }, cx);
     }
 
-    fn restore_chunk<H: Host<C>>(
+    fn restore_chunk<O: Owner<C>>(
         &mut self,
         data: &[u8],
-        cx: &mut impl Context<H>,
+        cx: &mut impl Context<O>,
     ) -> Option<Event<C, T::Response>> {
         let Work::Restore { snapshot, chunk, mut state, mut bytes } = replace(&mut self.work, Work::None)
         else {
@@ -483,7 +483,7 @@ where
     }
 
     /// Replaces the state by that of the snapshot up to `last`.
-    pub(super) fn adopt<H: Host<C>>(&mut self, state: T, last: Position, cx: &mut impl Context<H>) {
+    pub(super) fn adopt<O: Owner<C>>(&mut self, state: T, last: Position, cx: &mut impl Context<O>) {
         let index = last.index;
         (self.state, self.applied) = (state, last);
         self.archive.covered = (index, 0);

@@ -10,7 +10,7 @@ use alloc::collections::BTreeMap;
 use core::time::Duration;
 
 use super::application::Application;
-use super::applier::Replicated;
+use super::applier::AppliedState;
 use super::budget::COPY_POLL;
 use super::level::Levels;
 use super::request::pending::IGNORED;

@@ -5,7 +5,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::application::{Application, Sequel};
-use super::applier::Replicated;
+use super::applier::AppliedState;
 use super::archive::Sealed;
 use super::codec::{Encoder, take_parts};
 use super::parts::Part;

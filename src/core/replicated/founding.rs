@@ -15,7 +15,7 @@ use alloc::vec::Vec;
 use core::mem::replace;
 
 use super::application::Application;
-use super::applier::Replicated;
+use super::applier::AppliedState;
 use super::request::pending::IGNORED;
 use super::{Config, Operation, Replica};
 use crate::machine::Context;

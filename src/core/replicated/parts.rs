@@ -12,7 +12,7 @@ use alloc::vec::{self, Vec};
 use serde::{Deserialize, Serialize};
 
 use super::application::{Application, Retainable};
-use super::applier::Replicated;
+use super::applier::AppliedState;
 use super::archive::Sealed;
 use super::codec::{PartSource, encoding_at};
 use super::digest::ResponseHash;

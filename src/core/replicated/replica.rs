@@ -1,7 +1,7 @@
 //! `Replica` and its `step` function, which routes each input to the other files of this module.
 
 use super::application::{Application, Constants};
-use super::applier::{Applier, Encoder, Event, Host, Replicated};
+use super::applier::{AppliedState, Applier, Encoder, Event, Owner};
 use super::archive::{ARCHIVE, Archive};
 use super::budget::Budget;
 use super::clock::Clock;
@@ -375,7 +375,7 @@ impl<S: Application> Replica<S> {
     }
 }
 
-impl<S: Application> Host<Operation> for Replica<S> {
+impl<S: Application> Owner<Operation> for Replica<S> {
     const CHUNK_SAVED: Message = Message::ChunkSaved;
 
     fn message(message: raft::Message<Operation>) -> Message {

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::application::{Application, Retainable};
-use super::applier::Replicated;
+use super::applier::AppliedState;
 use super::archive::Sealed;
 use super::digest::ResponseHash;
 use super::parts::Parts;
@@ -81,7 +81,7 @@ impl<S, R> Sessions<S, R> {
     }
 }
 
-impl<S: Application> Replicated for Sessions<S, S::Response> {
+impl<S: Application> AppliedState for Sessions<S, S::Response> {
     type Command = Operation;
     type Response = Outcome<S::Response>;
     type Parts = Parts<S::Response, S::Parts>;

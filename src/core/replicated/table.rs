@@ -4,7 +4,7 @@
 use alloc::vec::Vec;
 
 use super::application::Application;
-use super::applier::Replicated;
+use super::applier::AppliedState;
 use super::codec::PartSource;
 use super::sessions::{Outcome, Sessions};
 use super::{Cause, Operation, SessionId};

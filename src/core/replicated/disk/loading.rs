@@ -12,7 +12,7 @@ use super::{Job, OnDisk, Stamp};
 use crate::machine::{Context, Release};
 use crate::raft::{Request, SnapshotInfo};
 use crate::replicated::application::Application;
-use crate::replicated::applier::Replicated;
+use crate::replicated::applier::AppliedState;
 use crate::replicated::{Halt, Replica};
 use crate::time::Time;
 

@@ -12,7 +12,7 @@ use super::{EncodedBatch, Response, Stamp};
 use crate::id::ClusterId;
 use crate::machine::Never;
 use crate::raft::{Entries, Entry, EntryPayload, Index, Position};
-use crate::replicated::applier::Replicated;
+use crate::replicated::applier::AppliedState;
 use crate::replicated::backlog::Backlog;
 use crate::replicated::digest::ResponseHash;
 use crate::replicated::session::Session;
