@@ -155,7 +155,7 @@ pub(super) struct Erased {
     constants: Constants,
     runtime: Runtime,
     /// The index of the entry for which `apply` or `advance` is running. After a panic it stays set, which
-    /// tells `Hosted` the entry to blame.
+    /// tells `DrivenReplica` the entry to blame.
     pub(super) applying: Option<Index>,
     /// Taken from the state together with the response, so that a command needs no further lock.
     sequel: Option<Sequel>,

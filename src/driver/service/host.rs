@@ -28,7 +28,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use super::erased::AnyState;
-use super::hosted::{Hosted, Share};
+use super::hosted::{DrivenReplica, Share};
 use super::launch::Site;
 use super::node::SharedNode;
 use super::router::State;
@@ -476,7 +476,7 @@ impl RunningNode for Host {
     forward_probes!();
 }
 
-type Started = (Handle<Hosted>, Arc<State>);
+type Started = (Handle<DrivenReplica>, Arc<State>);
 
 impl Core {
     /// Stops each group cleanly, and then the host.
@@ -519,16 +519,16 @@ impl Core {
         let shared = Shared::new(&self.network, &self.loop_handle, Arc::clone(&self.disk), &self.limits);
         let running =
             Running::new(Arc::clone(&shared), Share { turns: Arc::clone(&self.turns), ..Share::default() });
-        let (hosted, router) = self.site.recover(config, prototype, &stored, Arc::clone(&running.space))?;
+        let (driven, router) = self.site.recover(config, prototype, &stored, Arc::clone(&running.space))?;
         tenancy.as_ref().map_or(Ok(()), Tenancy::record).map_err(StartError::Store)?;
         router.state.group.get_or_init(|| group);
-        let hosted = hosted.sharing(Arc::clone(&running.share));
+        let driven = driven.sharing(Arc::clone(&running.share));
         let state = Arc::clone(&router.state);
         running.measure(store, group, store.free_bytes());
         self.budget.grant(group, &running, 1);
         self.groups.insert(group, running);
         let outlet = Box::new(GroupOutlet::new(group, Arc::clone(&self.send_queue)));
-        Stepper::start(hosted, Arc::clone(&shared), Box::new(router), outlet, &self.limits);
+        Stepper::start(driven, Arc::clone(&shared), Box::new(router), outlet, &self.limits);
         Ok((Handle { shared }, state))
     }
 

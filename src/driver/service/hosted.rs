@@ -32,8 +32,8 @@ pub(super) type ErasedRequest = Request<PreparedCommand, Option<AnyValue>>;
 
 /// A replica as the event loop runs it. The replica calls the state machine at most once per step, and we
 /// keep stepping it for up to a [`TIME_SLICE`]. So the limit is real time, and not a number of calls.
-pub(super) struct Hosted {
-    replica: HostedReplica,
+pub(super) struct DrivenReplica {
+    replica: InnerReplica,
     state: Arc<State>,
     space: Reading,
     /// Our share of the host's resources. `None` on a plain node.
@@ -49,7 +49,7 @@ pub(super) struct Hosted {
 
 /// A replica alone, or inside the machine of a state on disk.
 #[allow(clippy::large_enum_variant, reason = "a state in memory is the usual case, and needs no indirection")]
-enum HostedReplica {
+enum InnerReplica {
     InMemory(Replica<Erased>),
     OnDisk(Box<Attachment>),
 }
@@ -70,7 +70,7 @@ pub(super) struct Share {
 
 /// A timer of the replica, or of its host.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum HostedTimer {
+pub(super) enum DrivenTimer {
     Replica(Timer),
     /// The [turn](SnapshotTurns) for the next chunk of a snapshot has come.
     Chunk,
@@ -88,10 +88,10 @@ pub(super) enum Report {
     RetryInterval(Time),
 }
 
-impl Hosted {
+impl DrivenReplica {
     pub(super) fn new(replica: Replica<Erased>, state: Arc<State>, space: Reading) -> Self {
         Self {
-            replica: HostedReplica::InMemory(replica),
+            replica: InnerReplica::InMemory(replica),
             state,
             space,
             share: None,
@@ -108,11 +108,11 @@ impl Hosted {
 
     /// Makes this the replica of the state on disk that `workers` have opened.
     pub(super) fn attach(self, workers: &Arc<Workers>) -> Result<Self, Halt> {
-        let HostedReplica::InMemory(replica) = self.replica else { return Ok(self) };
+        let InnerReplica::InMemory(replica) = self.replica else { return Ok(self) };
         let machine = DiskMachine::new(replica, workers.runner.opening())?;
         self.state.workers.get_or_init(|| Arc::clone(workers));
         let attachment = Box::new(Attachment { machine, workers: Arc::clone(workers) });
-        Ok(Self { replica: HostedReplica::OnDisk(attachment), ..self })
+        Ok(Self { replica: InnerReplica::OnDisk(attachment), ..self })
     }
 
     /// Whether we are an idle leader on a host, so that heartbeat replies need not wake the event loop. They
@@ -140,12 +140,12 @@ impl Hosted {
             && *from == me
         {
             let wait = lock(&share.turns).reserve(self.chunk_time, cx.now());
-            cx.set_timer(HostedTimer::Chunk, Delay::exactly(wait));
+            cx.set_timer(DrivenTimer::Chunk, Delay::exactly(wait));
             return None;
         }
         Some(match input {
-            Input::Timer(HostedTimer::Chunk) => Input::Message { from: me, message: Message::ChunkSaved },
-            Input::Timer(HostedTimer::Replica(timer)) => Input::Timer(timer),
+            Input::Timer(DrivenTimer::Chunk) => Input::Message { from: me, message: Message::ChunkSaved },
+            Input::Timer(DrivenTimer::Replica(timer)) => Input::Timer(timer),
             Input::Start => Input::Start,
             Input::Message { from, message } => Input::Message { from, message },
             Input::Request(request) => Input::Request(request),
@@ -171,7 +171,7 @@ impl Hosted {
         let Self { replica, backups, .. } = self;
         let constants = replica.state().constants();
         // The backup of a state on disk needs only the permit, because its caller copies the database.
-        let captures = matches!(replica, HostedReplica::InMemory(_));
+        let captures = matches!(replica, InnerReplica::InMemory(_));
         let cx = &mut InnerContext::new(cx, |effect: EffectOf<DiskMachine<Erased>>, cx| match effect {
             Effect::Notify {
                 notice: FromDiskMachine::Replica(Notice::BackupReady { id, permit }), ..
@@ -240,7 +240,7 @@ impl Hosted {
     }
 }
 
-impl HostedReplica {
+impl InnerReplica {
     fn step(&mut self, input: ReplicaInput, cx: &mut impl Context<DiskMachine<Erased>>) {
         match self {
             Self::InMemory(replica) => replica.step(input, &mut DiskMachine::<Erased>::replica_context(cx)),
@@ -249,7 +249,7 @@ impl HostedReplica {
     }
 }
 
-impl Deref for HostedReplica {
+impl Deref for InnerReplica {
     type Target = Replica<Erased>;
 
     fn deref(&self) -> &Replica<Erased> {
@@ -260,7 +260,7 @@ impl Deref for HostedReplica {
     }
 }
 
-impl DerefMut for HostedReplica {
+impl DerefMut for InnerReplica {
     fn deref_mut(&mut self) -> &mut Replica<Erased> {
         match self {
             Self::InMemory(replica) => replica,
@@ -269,7 +269,7 @@ impl DerefMut for HostedReplica {
     }
 }
 
-fn lift(effect: EffectOf<DiskMachine<Erased>>) -> EffectOf<Hosted> {
+fn lift(effect: EffectOf<DiskMachine<Erased>>) -> EffectOf<DrivenReplica> {
     match effect {
         Effect::Notify { notice: FromDiskMachine::Replica(notice), release } => {
             Effect::Notify { notice: Report::Replica(notice), release }
@@ -279,16 +279,16 @@ fn lift(effect: EffectOf<DiskMachine<Erased>>) -> EffectOf<Hosted> {
         }
         Effect::Persist(record) => Effect::Persist(record),
         Effect::Send { to, message, release } => Effect::Send { to, message, release },
-        Effect::SetTimer { timer, after } => Effect::SetTimer { timer: HostedTimer::Replica(timer), after },
-        Effect::CancelTimer(timer) => Effect::CancelTimer(HostedTimer::Replica(timer)),
+        Effect::SetTimer { timer, after } => Effect::SetTimer { timer: DrivenTimer::Replica(timer), after },
+        Effect::CancelTimer(timer) => Effect::CancelTimer(DrivenTimer::Replica(timer)),
         Effect::Load { log, from, upto } => Effect::Load { log, from, upto },
     }
 }
 
-impl Machine for Hosted {
+impl Machine for DrivenReplica {
     type Config = ();
     type Message = Message;
-    type Timer = HostedTimer;
+    type Timer = DrivenTimer;
     type Request = ErasedRequest;
     type Cell = Cell;
     type Entry = Entry<Operation>;
@@ -317,11 +317,11 @@ impl Machine for Hosted {
     }
 
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
-        let is_chunk = matches!(input, Input::Timer(HostedTimer::Chunk));
+        let is_chunk = matches!(input, Input::Timer(DrivenTimer::Chunk));
         let Some(input) = self.lower(input, cx) else { return };
         let start = Stopwatch::start();
         let is_request = matches!(input, Input::Request(_));
-        if let (Input::Timer(Timer::Clock), HostedReplica::OnDisk(disk)) = (&input, &self.replica) {
+        if let (Input::Timer(Timer::Clock), InnerReplica::OnDisk(disk)) = (&input, &self.replica) {
             disk.workers.watch_checkpoint(&self.state);
         }
         let is_start = matches!(input, Input::Start);
@@ -355,7 +355,7 @@ impl Machine for Hosted {
         if !is_request {
             let mut health = lock(&self.state.health);
             self.publisher.publish(&self.replica, cx.now(), &mut health);
-            if let HostedReplica::OnDisk(disk) = &self.replica {
+            if let InnerReplica::OnDisk(disk) = &self.replica {
                 health.condition = disk.machine.on_disk.condition(health.condition.clone(), cx.now());
             }
             health.at = self.state.runtime.now();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::erased::{AnyState, Erased};
-use super::hosted::Hosted;
+use super::hosted::DrivenReplica;
 use super::members::View;
 use super::node::SharedNode;
 use super::port::port_options;
@@ -51,9 +51,9 @@ impl Setup {
         let application = empty(&self).map_err(StartError::Options)?.constants().name;
         let tenancy = store.directory().map(|directory| Tenancy::check(directory, application));
         let tenancy = tenancy.transpose().map_err(StartError::Store)?;
-        self.launch_prepared(store, empty, &mut |hosted| {
+        self.launch_prepared(store, empty, &mut |driven| {
             tenancy.as_ref().map_or(Ok(()), Tenancy::record).map_err(StartError::Store)?;
-            Ok(hosted)
+            Ok(driven)
         })
     }
 
@@ -62,7 +62,7 @@ impl Setup {
         self,
         store: ReplicaStore,
         empty: EmptyState,
-        prepare: &mut dyn FnMut(Hosted) -> Result<Hosted, StartError>,
+        prepare: &mut dyn FnMut(DrivenReplica) -> Result<DrivenReplica, StartError>,
     ) -> Result<SharedNode, StartError> {
         self.validate().map_err(StartError::Options)?;
         let prototype = empty(&self).map_err(StartError::Options)?;
@@ -70,10 +70,10 @@ impl Setup {
         let mut gauge = Gauge::default();
         gauge.measure(&store);
         let site = Site::new(&options, nodes, false);
-        let (hosted, router) = site.recover(config, prototype, &store, Arc::clone(&gauge.reading))?;
-        let hosted = prepare(hosted)?;
+        let (driven, router) = site.recover(config, prototype, &store, Arc::clone(&gauge.reading))?;
+        let driven = prepare(driven)?;
         let state = Arc::clone(&router.state);
-        let handle = launch_gauged(options, hosted, store, router, Some(gauge))?;
+        let handle = launch_gauged(options, driven, store, router, Some(gauge))?;
         // Stop dialling removed members that no longer answer. Only a plain node does this, because on a host
         // other groups may still need the peer.
         let weak = Arc::downgrade(&state);
@@ -118,8 +118,8 @@ impl Site {
         prototype: Box<dyn AnyState>,
         stored: &dyn DurableState<Cell, Entry<Operation>>,
         space: Reading,
-    ) -> Result<(Hosted, Router), RecoverError> {
-        // Allow one call of the state machine per step, so that `Hosted` can check the elapsed time after
+    ) -> Result<(DrivenReplica, Router), RecoverError> {
+        // Allow one call of the state machine per step, so that `DrivenReplica` can check the elapsed time after
         // each.
         config.max_calls_per_step = 1;
         fit_window(&mut config.raft, self.messages_out);
@@ -140,6 +140,6 @@ impl Site {
         if matches!(replica.raft().role(), Role::Registering { .. }) {
             router.report(Event::Registering);
         }
-        Ok((Hosted::new(replica, Arc::clone(&router.state), space), router))
+        Ok((DrivenReplica::new(replica, Arc::clone(&router.state), space), router))
     }
 }

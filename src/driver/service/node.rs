@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use super::erased::AnyValue;
 use super::health::answered_connections;
-use super::hosted::{ErasedRequest, Hosted};
+use super::hosted::{DrivenReplica, ErasedRequest};
 use super::reply::Untyped;
 use super::router::{State, UNANSWERED, Waiter};
 use super::session::Closer;
@@ -31,7 +31,7 @@ pub(super) type SharedNode = Arc<dyn Borrow<Node> + Send + Sync>;
 
 /// Submits requests to a running replica. Dropping it begins a clean stop.
 pub(super) struct Node {
-    pub(super) handle: Handle<Hosted>,
+    pub(super) handle: Handle<DrivenReplica>,
     pub(super) state: Arc<State>,
     /// For a group on a host: keeps the host running for as long as the group has a handle.
     #[cfg_attr(not(feature = "sharding"), allow(dead_code, reason = "only a node of shards has relays"))]
@@ -39,7 +39,7 @@ pub(super) struct Node {
 }
 
 impl Node {
-    pub(super) fn shared(handle: Handle<Hosted>, state: Arc<State>, host: Option<Host>) -> SharedNode {
+    pub(super) fn shared(handle: Handle<DrivenReplica>, state: Arc<State>, host: Option<Host>) -> SharedNode {
         Arc::new(Self { handle, state, host })
     }
 

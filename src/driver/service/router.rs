@@ -10,7 +10,7 @@ use super::Session;
 use super::disk::workers::Workers;
 use super::erased::{Answer, ChangedType, Response};
 use super::feed::Feed;
-use super::hosted::{Hosted, HostedTimer, Report};
+use super::hosted::{DrivenReplica, DrivenTimer, Report};
 use super::launch::Site;
 use super::members::View;
 use super::port::PortSettings;
@@ -224,7 +224,7 @@ impl Router {
         self.state.report(event);
     }
 
-    fn on_members_changed(&self, members: &Arc<Membership>, node: &Shared<Hosted>) {
+    fn on_members_changed(&self, members: &Arc<Membership>, node: &Shared<DrivenReplica>) {
         if let Err(error) = lock(&self.state.view).follow(Arc::clone(members), &node.peers) {
             node.inbox.stop(Stop::Failed(NodeError::Halted(Arc::new(error))));
         }
@@ -232,7 +232,7 @@ impl Router {
 
     /// Converts `halt` into the error for `join`. If a failed database or a corrupt store has caused it, we
     /// return their error instead, because it has the details, such as the file name.
-    fn explain(&self, halt: Halt, constants: Constants, node: &Shared<Hosted>) -> NodeError {
+    fn explain(&self, halt: Halt, constants: Constants, node: &Shared<DrivenReplica>) -> NodeError {
         if let Some(failure) = self.state.workers.get().and_then(|workers| workers.failure()) {
             return NodeError::Halted(Arc::new(failure));
         }
@@ -262,7 +262,7 @@ impl Router {
         }
     }
 
-    fn route(&mut self, notice: Notice<Response, Answer>, node: &Shared<Hosted>) {
+    fn route(&mut self, notice: Notice<Response, Answer>, node: &Shared<DrivenReplica>) {
         match notice {
             Notice::Raft(notice) => {
                 match &notice {
@@ -283,8 +283,8 @@ impl Router {
     }
 }
 
-impl NoticeHandler<Hosted> for Router {
-    fn on_notice(&mut self, report: Report, node: &Shared<Hosted>) {
+impl NoticeHandler<DrivenReplica> for Router {
+    fn on_notice(&mut self, report: Report, node: &Shared<DrivenReplica>) {
         match report {
             Report::Replica(notice) => self.route(notice, node),
             Report::Halted(halt, constants) => {
@@ -313,14 +313,14 @@ impl NoticeHandler<Hosted> for Router {
         self.wakers.drain(..).for_each(Waker::wake);
     }
 
-    fn patience(&self, machine: &Hosted) -> Patience<Message> {
+    fn patience(&self, machine: &DrivenReplica) -> Patience<Message> {
         machine
             .is_dozing()
             .then_some(|message| matches!(message, Message::Raft(raft::Message::HeartbeatReply { .. })))
     }
 
-    fn is_work(&self, timer: HostedTimer) -> bool {
-        matches!(timer, HostedTimer::Replica(Timer::Work) | HostedTimer::Chunk)
+    fn is_work(&self, timer: DrivenTimer) -> bool {
+        matches!(timer, DrivenTimer::Replica(Timer::Work) | DrivenTimer::Chunk)
     }
 }
 

@@ -54,10 +54,10 @@ impl Setup {
         let (runner, tenancy) = JobRunner::open(directory, kind, &store, lacks_database).map_err(explain)?;
 
         let workers = Workers::start(identity.node, runner)?;
-        let launched = self.launch_prepared(store, Self::erased_state::<Echo>, &mut |hosted| {
-            let hosted = hosted.attach(&workers).map_err(|halt| StartError::State(Arc::new(halt)))?;
+        let launched = self.launch_prepared(store, Self::erased_state::<Echo>, &mut |driven| {
+            let driven = driven.attach(&workers).map_err(|halt| StartError::State(Arc::new(halt)))?;
             tenancy.record().map_err(StartError::Store)?;
-            Ok(hosted)
+            Ok(driven)
         });
         if launched.is_err() {
             // Wait until the database is closed and unlocked, because the caller may try to start again

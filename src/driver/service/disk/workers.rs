@@ -15,7 +15,7 @@ use crate::driver::runtime::monitor::{Channel, Monitor, block_on};
 use crate::driver::runtime::{catch_unwind, lock, spawn_thread};
 use crate::driver::service::Event;
 use crate::driver::service::erased::Erased;
-use crate::driver::service::hosted::Hosted;
+use crate::driver::service::hosted::DrivenReplica;
 use crate::driver::service::router::{State, UNANSWERED};
 use crate::id::NodeId;
 use crate::internal::replicated::disk::{DiskMachine, Finished, Job, ToDiskMachine, with_request};
@@ -54,7 +54,7 @@ impl Attachment {
 /// A job, with the node that waits for it.
 struct Order {
     job: Job,
-    inbox: Arc<Inbox<Hosted>>,
+    inbox: Arc<Inbox<DrivenReplica>>,
     state: Arc<State>,
 }
 
@@ -104,7 +104,7 @@ impl Workers {
     pub(in crate::driver::service) fn submit(
         &self,
         job: Job,
-        inbox: &Arc<Inbox<Hosted>>,
+        inbox: &Arc<Inbox<DrivenReplica>>,
         state: &Arc<State>,
     ) {
         if let Job::ReportNoRoom { needed_bytes, free_bytes } = job {
@@ -176,7 +176,7 @@ impl Workers {
         }
     }
 
-    fn finish(&self, result: Finished, inbox: &Inbox<Hosted>) {
+    fn finish(&self, result: Finished, inbox: &Inbox<DrivenReplica>) {
         lock(&self.results).push(result);
         // Send a dummy request to wake the event loop, since any step collects the results. If the queue is
         // full, a step will happen anyway.

@@ -17,7 +17,7 @@ use crate::driver::network::peers::{Directory, Peers};
 use crate::driver::runtime::lock;
 use crate::driver::runtime::metrics::Counters;
 use crate::driver::runtime::monitor::{Monitor, block_on};
-use crate::driver::service::hosted::{Hosted, Share};
+use crate::driver::service::hosted::{DrivenReplica, Share};
 use crate::driver::store::gauge::Reading;
 use crate::driver::store::wal_store::GroupStore;
 use crate::id::{GroupId, NodeId};
@@ -31,13 +31,13 @@ const NOTE_OVERHEAD_BYTES: usize = 64;
 /// A group from its start until the disk thread has done its last job.
 #[derive(Clone)]
 pub(super) struct Running {
-    pub(super) port: Arc<Shared<Hosted>>,
+    pub(super) port: Arc<Shared<DrivenReplica>>,
     pub(super) space: Reading,
     pub(super) share: Arc<Share>,
 }
 
 impl Running {
-    pub(super) fn new(port: Arc<Shared<Hosted>>, share: Share) -> Self {
+    pub(super) fn new(port: Arc<Shared<DrivenReplica>>, share: Share) -> Self {
         Self { port, space: Reading::default(), share: Arc::new(share) }
     }
 
