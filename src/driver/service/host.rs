@@ -27,8 +27,8 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
+use super::driven_replica::{DrivenReplica, Share};
 use super::erased::AnyState;
-use super::hosted::{DrivenReplica, Share};
 use super::launch::Site;
 use super::node::SharedNode;
 use super::router::State;

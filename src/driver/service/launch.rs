@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::driven_replica::DrivenReplica;
 use super::erased::{AnyState, Erased};
-use super::hosted::DrivenReplica;
 use super::members::View;
 use super::node::SharedNode;
 use super::port::port_options;

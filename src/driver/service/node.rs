@@ -6,9 +6,9 @@ use core::time::Duration;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use super::driven_replica::{DrivenReplica, ErasedRequest};
 use super::erased::AnyValue;
 use super::health::answered_connections;
-use super::hosted::{DrivenReplica, ErasedRequest};
 use super::reply::Untyped;
 use super::router::{State, UNANSWERED, Waiter};
 use super::session::Closer;

@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use super::Session;
 use super::disk::workers::Workers;
+use super::driven_replica::{DrivenReplica, DrivenTimer, Report};
 use super::erased::{Answer, ChangedType, Response};
 use super::feed::Feed;
-use super::hosted::{DrivenReplica, DrivenTimer, Report};
 use super::launch::Site;
 use super::members::View;
 use super::port::PortSettings;

@@ -17,7 +17,7 @@ use crate::driver::network::peers::{Directory, Peers};
 use crate::driver::runtime::lock;
 use crate::driver::runtime::metrics::Counters;
 use crate::driver::runtime::monitor::{Monitor, block_on};
-use crate::driver::service::hosted::{DrivenReplica, Share};
+use crate::driver::service::driven_replica::{DrivenReplica, Share};
 use crate::driver::store::gauge::Reading;
 use crate::driver::store::wal_store::GroupStore;
 use crate::id::{GroupId, NodeId};
