@@ -165,7 +165,7 @@ pub use adapter::pending::Pending;
     feature = "raft",
     feature = "saga"
 ))]
-pub use adapter::reply::Reply;
+pub use adapter::reply::ReplyFuture;
 pub use adapter::running;
 pub use event_loop::Driven;
 pub use event_loop::disk::StoreDamage;

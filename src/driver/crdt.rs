@@ -61,7 +61,7 @@ pub use setup::Setup;
 pub use subscription::{Subscription, Update};
 
 /// The future result of a request to a [`SyncedCrdt`]: `.await` it, or block with `.wait()`.
-pub type Reply = crate::driver::adapter::reply::Reply<(), Error>;
+pub type Reply = crate::driver::adapter::reply::ReplyFuture<(), Error>;
 
 /// A replicated type that can be stored, sent, and shared between threads. Implemented for every such type.
 pub trait Syncable: DotStore<Op: Send> + Serialize + DeserializeOwned + Send + Sync + 'static {}

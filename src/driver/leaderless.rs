@@ -27,7 +27,7 @@ use crate::config::ConfigError;
 use crate::driver::adapter::fingerprint::Fingerprint;
 use crate::driver::adapter::own_address::{OwnAddress, as_text, network_methods};
 use crate::driver::adapter::pending::Pending;
-use crate::driver::adapter::reply::{Promise, Reply};
+use crate::driver::adapter::reply::{Promise, ReplyFuture};
 use crate::driver::adapter::running::{RunningNode, forward_lifecycle};
 use crate::driver::event_loop::error::{NodeError, RequestError, StartError};
 use crate::driver::event_loop::health::NodeHealth;
@@ -206,11 +206,11 @@ impl<K, V> Leaderless<K, V> {
     pub fn rebuild(&self) -> Pending<(), Error> {
         let mut waiting = lock(&self.owner.waiting);
         let reply = if waiting.has_stopped || self.owner.handle.request(Request::Rebuild).is_err() {
-            Reply::failed(Error::Stopped)
+            ReplyFuture::failed(Error::Stopped)
         } else if waiting.status == Status::Counting {
-            Reply::ready(Ok(()))
+            ReplyFuture::ready(Ok(()))
         } else {
-            let (promise, reply) = Reply::new();
+            let (promise, reply) = ReplyFuture::new();
             waiting.rebuilds.push(promise);
             reply
         };
@@ -324,11 +324,11 @@ impl Owner {
         Pending::lazy(async move { reply.await.map(drop) })
     }
 
-    fn submit(&self, access: Result<Access, Error>) -> Reply<Option<Bytes>, Error> {
-        access.and_then(|access| self.try_submit(access)).unwrap_or_else(Reply::failed)
+    fn submit(&self, access: Result<Access, Error>) -> ReplyFuture<Option<Bytes>, Error> {
+        access.and_then(|access| self.try_submit(access)).unwrap_or_else(ReplyFuture::failed)
     }
 
-    fn try_submit(&self, (key, content): Access) -> Result<Reply<Option<Bytes>, Error>, Error> {
+    fn try_submit(&self, (key, content): Access) -> Result<ReplyFuture<Option<Bytes>, Error>, Error> {
         let busy = Error::Busy { limit: self.max_operations };
         let ticket = self.handle.drain().accept().ok_or(Error::Stopped)?;
         let mut waiting = lock(&self.waiting);
@@ -344,7 +344,7 @@ impl Owner {
             RequestError::Stopped(_) => Error::Stopped,
         })?;
         let (promise, reply) =
-            if is_write { Reply::reported(ticket, |_| true) } else { Reply::awaited(ticket) };
+            if is_write { ReplyFuture::reported(ticket, |_| true) } else { ReplyFuture::awaited(ticket) };
         // This cannot fail: `next_id` has found a free slot, and we have held the lock since.
         let _ = waiting.operations.insert((promise, at_stop));
         Ok(reply)

@@ -122,7 +122,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::service::{Health, Served};
 use crate::driver::adapter::pending::Pending;
-use crate::driver::adapter::reply::Reply;
+use crate::driver::adapter::reply::ReplyFuture;
 use crate::driver::adapter::running::{RunningNode, forward_lifecycle};
 use crate::driver::event_loop::error::NodeError;
 use crate::driver::runtime::monitor::block_on;
@@ -189,12 +189,12 @@ impl<S: Sharded> Node<S> {
     ///
     /// While a group is slow, further writes to it wait at this node. One that times out there fails as [`Error::NotApplied`].
     /// The first write after a start needs the map, for a session.
-    pub fn write(&self, command: S::Command) -> Reply<S::Response, Error> {
+    pub fn write(&self, command: S::Command) -> ReplyFuture<S::Response, Error> {
         route::anywhere(self.shared(), Write::<S>(command))
     }
 
     /// A linearizable read, wherever its keys are.
-    pub fn read(&self, query: S::Query) -> Reply<S::Answer, Error> {
+    pub fn read(&self, query: S::Query) -> ReplyFuture<S::Answer, Error> {
         route::anywhere(self.shared(), Read::<S>(query))
     }
 

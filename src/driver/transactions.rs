@@ -79,7 +79,7 @@ pub use setup::Setup;
 
 /// The future result of a request that is already submitted: `.await` it, or block with `.wait()`. Dropping it does
 /// not cancel the request.
-pub type Reply<T> = crate::driver::adapter::reply::Reply<T, Error>;
+pub type Reply<T> = crate::driver::adapter::reply::ReplyFuture<T, Error>;
 
 type OnEvent = Box<dyn Fn(Event) + Send + Sync>;
 

@@ -13,9 +13,9 @@ use crate::driver::runtime::monitor::{block_for, block_on};
 /// request.
 #[derive(Debug)]
 #[must_use = "the request may fail"]
-pub struct Reply<T, E>(Arc<Mutex<Slot<T, E>>>);
+pub struct ReplyFuture<T, E>(Arc<Mutex<Slot<T, E>>>);
 
-/// The sending end of a [`Reply`].
+/// The sending end of a [`ReplyFuture`].
 pub(in crate::driver) struct Promise<T, E>(Arc<Mutex<Slot<T, E>>>);
 
 #[derive(Debug)]
@@ -35,7 +35,7 @@ struct Work<E> {
     is_unfinished: Option<fn(&E) -> bool>,
 }
 
-impl<T, E> Reply<T, E> {
+impl<T, E> ReplyFuture<T, E> {
     #[allow(dead_code, reason = "each adapter is a feature")]
     pub(in crate::driver) fn new() -> (Promise<T, E>, Self) {
         Self::with(None)
@@ -89,7 +89,7 @@ impl<T, E> Reply<T, E> {
     }
 }
 
-impl<T, E> Future for Reply<T, E> {
+impl<T, E> Future for ReplyFuture<T, E> {
     type Output = Result<T, E>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -102,7 +102,7 @@ impl<T, E> Future for Reply<T, E> {
     }
 }
 
-impl<T, E> Drop for Reply<T, E> {
+impl<T, E> Drop for ReplyFuture<T, E> {
     fn drop(&mut self) {
         if let Some(Work { ticket, is_unfinished: Some(_) }) = &mut lock(&self.0).work {
             ticket.unwatch();

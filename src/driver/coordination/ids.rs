@@ -12,7 +12,7 @@ use super::KeyspaceNode;
 use super::node::wall_time;
 use crate::coordination::ids::{IdConfig, IdError, IdRange, Minter, Snowflake};
 use crate::driver::adapter::opening::IfMissing;
-use crate::driver::adapter::reply::{Promise, Reply};
+use crate::driver::adapter::reply::{Promise, ReplyFuture};
 use crate::driver::runtime::monitor::{Monitor, block_on};
 use crate::driver::runtime::{Executor, OnDrop, Runtime, catching, lock, random, spawn_thread};
 use crate::internal::coordination::{Dispenser, STOPPED, WorkerMark, granted_range, key_of_ids};
@@ -152,15 +152,17 @@ impl IdGenerator {
 
     /// The next id: `.await` it on any executor, or block with `.wait()`. It waits for a reservation after the start and after an
     /// idle time. It waits for the clock at most for `max_ahead` + `max_clock_error`, and otherwise fails at once.
-    pub fn generate(&self) -> Reply<Snowflake, IdError> {
+    pub fn generate(&self) -> ReplyFuture<Snowflake, IdError> {
         let shared = &self.0.shared;
         let now = wall_time(&shared.executor);
         let mut dispenser = lock(&shared.dispenser);
         let reply = if let Some(id) = dispenser.mint(now) {
-            Reply::ready(Ok(id))
+            ReplyFuture::ready(Ok(id))
         } else {
-            let (promise, reply) = Reply::new();
-            dispenser.wait(promise).map_or_else(|_| Reply::failed(IdError::Unavailable(STOPPED)), |()| reply)
+            let (promise, reply) = ReplyFuture::new();
+            dispenser
+                .wait(promise)
+                .map_or_else(|_| ReplyFuture::failed(IdError::Unavailable(STOPPED)), |()| reply)
         };
         if dispenser.start_reserving(now) {
             drop(dispenser);

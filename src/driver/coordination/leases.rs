@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::keys::variant;
 use super::{KeyspaceCall, KeyspaceNode};
 use crate::coordination::keyspace::{Command, LeaseId, Outcome, Revision};
-use crate::driver::adapter::reply::{Promise, Reply};
+use crate::driver::adapter::reply::{Promise, ReplyFuture};
 use crate::driver::runtime::OnDrop;
 use crate::driver::runtime::monitor::Monitor;
 use crate::internal::coordination::{
@@ -74,8 +74,8 @@ impl KeyspaceNode {
         }
     }
 
-    fn enqueue_renewal(&self, id: LeaseId) -> Reply<Option<Duration>, Error> {
-        let (promise, reply) = Reply::new();
+    fn enqueue_renewal(&self, id: LeaseId) -> ReplyFuture<Option<Duration>, Error> {
+        let (promise, reply) = ReplyFuture::new();
         if let Err((promise, error)) = self.shared.renewals.change(|queue| queue.push(id, promise)) {
             promise.complete(Err(error));
         }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use super::EventNode;
-use crate::driver::adapter::reply::{Promise, Reply};
+use crate::driver::adapter::reply::{Promise, ReplyFuture};
 use crate::driver::event_loop::drain::Drain;
 use crate::driver::runtime::lock;
 use crate::driver::runtime::monitor::Monitor;
@@ -20,7 +20,7 @@ use crate::internal::events::{
 use crate::replicated::{Cause, Error};
 
 type Waiter<S> = Promise<<S as Sender>::Done, BrokerError>;
-type Answer<S> = Reply<<S as Sender>::Done, BrokerError>;
+type Answer<S> = ReplyFuture<<S as Sender>::Done, BrokerError>;
 
 pub(super) struct Batcher<S: Sender> {
     pub(super) node: EventNode,
@@ -78,10 +78,10 @@ impl<S: Sender<Item: Send, Done: Send> + Send + 'static> Batcher<S> {
             Ok(None) => {}
             Err(error) => {
                 let refused = self.tally.change(|it| it.refuse(error.clone()));
-                return (Reply::failed(error), refused);
+                return (ReplyFuture::failed(error), refused);
             }
         }
-        (reply.unwrap_or_else(|| Reply::failed(STOPPED.into())), ItemNumber::Queued(number))
+        (reply.unwrap_or_else(|| ReplyFuture::failed(STOPPED.into())), ItemNumber::Queued(number))
     }
 
     /// The mark that a flush called now must wait for: it covers every item submitted so far.

@@ -36,7 +36,7 @@ use super::tenancy::{Tenancy, group_label};
 use super::transport::check_limits;
 use super::{Node, Served, Service, Setup};
 use crate::config::ConfigError;
-use crate::driver::adapter::reply::Reply;
+use crate::driver::adapter::reply::ReplyFuture;
 use crate::driver::adapter::running::{RunningNode, forward_lifecycle, forward_probes};
 use crate::driver::event_loop::disk::DiskState;
 use crate::driver::event_loop::error::{NodeError, StartError};
@@ -383,7 +383,7 @@ impl Host {
 
     /// Sends an order to the disk thread, and waits for its reply.
     fn ask<T>(&self, order: impl FnOnce(Caller<T>) -> Order) -> Result<T, GroupError> {
-        let (promise, reply) = Reply::new();
+        let (promise, reply) = ReplyFuture::new();
         self.0.core.send_queue.order(order(Caller(Some(promise))));
         reply.wait()
     }

@@ -27,7 +27,7 @@ pub struct Reply<T> {
 type Convert<T> = fn(Value) -> Option<Result<T, Error>>;
 
 /// A reply without the type of its result, so that its methods are compiled once and not for each type.
-pub(super) struct Untyped(reply::Reply<Value, Error>);
+pub(super) struct Untyped(reply::ReplyFuture<Value, Error>);
 
 /// The sending end of a [`Reply`].
 pub(super) type Promise = reply::Promise<Value, Error>;
@@ -59,15 +59,15 @@ impl Untyped {
     pub(super) fn new(ticket: Option<Ticket>, is_change: bool) -> (Promise, Self) {
         let is_unfinished = |error: &Error| error.is_transient() || matches!(error, Error::Unknown(_));
         let (promise, reply) = match ticket {
-            Some(ticket) if is_change => reply::Reply::reported(ticket, is_unfinished),
-            Some(ticket) => reply::Reply::awaited(ticket),
-            None => reply::Reply::new(),
+            Some(ticket) if is_change => reply::ReplyFuture::reported(ticket, is_unfinished),
+            Some(ticket) => reply::ReplyFuture::awaited(ticket),
+            None => reply::ReplyFuture::new(),
         };
         (promise, Self(reply))
     }
 
     pub(super) fn ready(result: Result<Value, Error>) -> Self {
-        Self(reply::Reply::ready(result))
+        Self(reply::ReplyFuture::ready(result))
     }
 
     /// The reply to a request whose result is a `T`.

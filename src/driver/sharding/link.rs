@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use super::gate::SharedGate;
-use crate::driver::adapter::reply::{Promise, Reply};
+use crate::driver::adapter::reply::{Promise, ReplyFuture};
 use crate::driver::runtime::{Callers, Executor, OnDrop, lock, random, reached};
 use crate::driver::service::Notes;
 use crate::id::{NodeId, RequestId};
@@ -42,7 +42,7 @@ impl Link {
         call: Call,
         timeout: Duration,
     ) -> Option<Outcome> {
-        let (promise, reply) = Reply::new();
+        let (promise, reply) = ReplyFuture::new();
         let Ok(id) = lock(&self.calls).insert((to, promise)) else { return Some(Err(Failure::ABSENT)) };
         let _forget = OnDrop(|| {
             let _dropped_after_the_guard = lock(&self.calls).remove(id);

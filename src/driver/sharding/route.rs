@@ -9,7 +9,7 @@ use super::replica::{Replica, typed};
 use super::shared::{STOPPED, Shared};
 use super::windows::WindowSlot;
 use super::{Error, Sharded};
-use crate::driver::adapter::reply::{Promise, Reply};
+use crate::driver::adapter::reply::{Promise, ReplyFuture};
 use crate::driver::runtime::{Boxed, either, lock, reached};
 use crate::driver::service::{self, Condition};
 use crate::id::{GroupId, NodeId};
@@ -44,13 +44,13 @@ impl<S: Sharded, const IS_LOCAL: bool> Submit for Read<S, IS_LOCAL> {
 
 /// Spawns a task that routes the request to the group which owns its keys, and retries until it has a final
 /// result.
-pub(super) fn anywhere<O: Submit>(shared: &Arc<Shared>, operation: O) -> Reply<O::Output, Error> {
+pub(super) fn anywhere<O: Submit>(shared: &Arc<Shared>, operation: O) -> ReplyFuture<O::Output, Error> {
     let keys = operation.keys();
     let group = lock(&shared.router).route(&keys).ok().map(|route| route.group);
     if !lock(&shared.windows).core.open_request(group) {
-        return Reply::failed(Error::NotApplied(Cause::Full));
+        return ReplyFuture::failed(Error::NotApplied(Cause::Full));
     }
-    let (promise, reply) = Reply::new();
+    let (promise, reply) = ReplyFuture::new();
     let mut answer = Answerer {
         promise: Some(promise),
         shared: Arc::clone(shared),

@@ -9,7 +9,7 @@ use super::super::batcher::Batcher;
 use super::super::topics::step;
 use super::super::{EventNode, EventReply, Received, Subscription};
 use super::lobby::{Lobby, Place};
-use crate::driver::adapter::reply::Reply;
+use crate::driver::adapter::reply::ReplyFuture;
 use crate::driver::runtime::monitor::Monitor;
 use crate::driver::runtime::{OnDrop, either};
 use crate::events::broker::{BrokerError, Receipt, Verdict};
@@ -174,14 +174,14 @@ struct Shared {
 }
 
 impl Shared {
-    fn send(&self, receipt: Receipt, verdict: Verdict) -> Reply<(), BrokerError> {
+    fn send(&self, receipt: Receipt, verdict: Verdict) -> ReplyFuture<(), BrokerError> {
         self.verdicts.submit(Ok((receipt, verdict)), |drain| {
             let ticket = drain.accept_follow_up()?;
             let is_reported = Settler::is_reported(verdict);
             Some(if is_reported {
-                Reply::reported(ticket, WriteError::is_unfinished)
+                ReplyFuture::reported(ticket, WriteError::is_unfinished)
             } else {
-                Reply::awaited(ticket)
+                ReplyFuture::awaited(ticket)
             })
         })
     }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use super::super::batcher::Batcher;
 use super::super::{EventNode, EventReply};
-use crate::driver::adapter::reply::Reply;
+use crate::driver::adapter::reply::ReplyFuture;
 use crate::driver::runtime::lock;
 use crate::events::broker::{BrokerCommand, BrokerError, MessageId, TopicMessage};
 use crate::internal::events::{Call, FlushMark, Publisher, Tally, answers, encode};
@@ -129,8 +129,9 @@ impl Producer {
 
     fn submit(&self, message: Result<TopicMessage, BrokerError>) -> EventReply<MessageId, BrokerError> {
         let tally = Arc::clone(&self.batcher.tally);
-        let (reply, item) =
-            self.batcher.submit_numbered(message, |drain| Some(Reply::reported(drain.accept()?, |_| true)));
+        let (reply, item) = self
+            .batcher
+            .submit_numbered(message, |drain| Some(ReplyFuture::reported(drain.accept()?, |_| true)));
         // The message is already queued. Mark a failure as reported only when the caller polls the reply and
         // really receives the error, so that a dropped reply leaves it for a flush to report.
         EventReply::lazy(async move { reply.await.inspect_err(|_| tally.change(|it| it.report(item))) })

@@ -132,8 +132,8 @@ impl Host {
     pub(in crate::driver) fn with_store<T: Send + 'static>(
         &self,
         read: impl FnOnce(&GroupStore) -> T + Send + 'static,
-    ) -> reply::Reply<Result<T, Box<dyn Any + Send>>, GroupError> {
-        let (promise, reply) = reply::Reply::new();
+    ) -> reply::ReplyFuture<Result<T, Box<dyn Any + Send>>, GroupError> {
+        let (promise, reply) = reply::ReplyFuture::new();
         let mut caller = Caller(Some(promise));
         self.0.core.send_queue.order(Order::Start(Box::new(move |store| {
             caller.answer(Ok(catch_unwind(AssertUnwindSafe(|| read(store)))));
