@@ -94,7 +94,7 @@ pub use crate::replicated::backup::{
 };
 pub use backup::{BackupError, BackupInfo, Salvaged};
 pub use client::{Client, ClientSetup};
-pub use cluster::Cluster;
+pub use cluster::ClusterHandle;
 #[cfg(feature = "testing")]
 pub(crate) use disk::check;
 pub use disk::{

@@ -197,7 +197,7 @@ impl<W: Work> Transactions<W> {
     /// The members, the health and the events of a [replicated](Setup::replicated) coordinator; `None` for a single one.
     #[cfg(feature = "raft")]
     #[must_use]
-    pub fn cluster(&self) -> Option<&super::service::Cluster> {
+    pub fn cluster(&self) -> Option<&super::service::ClusterHandle> {
         match &self.node {
             Coordinating::Alone(_) => None,
             Coordinating::Replicated(node) => Some(&node.cluster),

@@ -15,7 +15,7 @@ use crate::driver::event_loop::node::{Shared, launch};
 use crate::driver::event_loop::stepper::NoticeHandler;
 use crate::driver::runtime::{random, reached};
 use crate::driver::service::cluster::{Clustered, Watched};
-use crate::driver::service::{self, Cluster, Location, transport};
+use crate::driver::service::{self, ClusterHandle, Location, transport};
 use crate::durable::{Identity, Recover};
 use crate::id::{ClusterId, NodeId, RequestId};
 use crate::internal::gateway::{self, Failure, Gateway};
@@ -35,7 +35,7 @@ impl Setup {
     const OVERHEAD_BYTES: usize = 64 << 10;
 
     /// Replicates the store on `nodes`, the voters that the cluster is created with, including `me`. The leader runs the steps, and
-    /// any node accepts requests. Once the members have [changed](Cluster::change_members), the log overrides this list.
+    /// any node accepts requests. Once the members have [changed](ClusterHandle::change_members), the log overrides this list.
     ///
     /// An address is a socket address, or a text such as `"db1:7100"`. The node listens on its own,
     /// unless [`listen_on`](Self::listen_on) names another socket.
@@ -92,7 +92,7 @@ impl Setup {
         self
     }
 
-    /// For a node that joins a running cluster: it waits until it is [added](Cluster::change_members) there. Its list of
+    /// For a node that joins a running cluster: it waits until it is [added](ClusterHandle::change_members) there. Its list of
     /// [nodes](Self::replicated) needs no address but its own.
     #[must_use]
     pub const fn joining(mut self) -> Self {
@@ -193,7 +193,7 @@ impl Setup {
         member: on_raft::Member<Member<Config>>,
         mut router: Router,
         drain_time: Duration,
-    ) -> Result<(Running, Cluster), StartError> {
+    ) -> Result<(Running, ClusterHandle), StartError> {
         self.own.listen(&mut self.options)?;
         let store = Disk::open(directory, self.options.identity).map_err(StartError::Store)?;
         let config = gateway::Config {

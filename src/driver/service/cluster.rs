@@ -1,6 +1,6 @@
 //! The members, health and events of a node that runs a machine [on Raft](crate::on_raft), such as sagas.
 //!
-//! An adapter wraps its machine in [`Watched`], passes the replica's notices to the [`ClusterMonitor`], and gives operators the [`Cluster`].
+//! An adapter wraps its machine in [`Watched`], passes the replica's notices to the [`ClusterMonitor`], and gives operators the [`ClusterHandle`].
 #![allow(dead_code, reason = "each adapter uses a part, and each is a feature")]
 
 use core::convert::identity;
@@ -42,7 +42,7 @@ const CHANGES_MAX: usize = 16;
 ///
 /// The methods equal those of a [`Service`](super::Service). A node that is not replicated is ready while it runs, and has no members.
 #[derive(Clone)]
-pub struct Cluster {
+pub struct ClusterHandle {
     state: Arc<State>,
     node: Arc<dyn Fn() -> Activity + Send + Sync>,
     change: Arc<Change>,
@@ -76,7 +76,7 @@ struct State {
     tls: Option<crate::driver::network::tls::Tls>,
 }
 
-impl Cluster {
+impl ClusterHandle {
     /// Whether this node is ready or what it waits for, and what it knows about each member. It never waits for the node.
     #[must_use]
     pub fn health(&self) -> Health {
@@ -148,9 +148,9 @@ impl Cluster {
     }
 }
 
-impl fmt::Debug for Cluster {
+impl fmt::Debug for ClusterHandle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Cluster").finish_non_exhaustive()
+        f.debug_struct("ClusterHandle").finish_non_exhaustive()
     }
 }
 
@@ -169,7 +169,7 @@ impl State {
     }
 }
 
-/// The event loop's side of a [`Cluster`], which publishes health and events. Drop it when the node stops.
+/// The event loop's side of a [`ClusterHandle`], which publishes health and events. Drop it when the node stops.
 pub(in crate::driver) struct ClusterMonitor(Arc<State>);
 
 impl ClusterMonitor {
@@ -253,11 +253,11 @@ impl Drop for ClusterMonitor {
     }
 }
 
-/// A [`Cluster`] whose node has not started yet.
+/// A [`ClusterHandle`] whose node has not started yet.
 pub(in crate::driver) struct Unattached(Arc<State>);
 
 impl Unattached {
-    pub(in crate::driver) fn attach<N: Clustered>(self, handle: &Handle<Watched<N>>) -> Cluster {
+    pub(in crate::driver) fn attach<N: Clustered>(self, handle: &Handle<Watched<N>>) -> ClusterHandle {
         let weak = Arc::downgrade(&self.0);
         handle.shared.peers.set_dial_rule(Arc::new(move |peer, unanswered_for| {
             weak.upgrade().is_none_or(|state| lock(&state.health).1.dials(peer, unanswered_for))
@@ -273,12 +273,12 @@ impl Unattached {
                 RequestError::Stopped(_) => Cause::Stopped,
             })
         };
-        Cluster { change: Arc::new(change), ..self.attach_alone(handle) }
+        ClusterHandle { change: Arc::new(change), ..self.attach_alone(handle) }
     }
 
-    pub(in crate::driver) fn attach_alone<Mc: Driven>(self, handle: &Handle<Mc>) -> Cluster {
+    pub(in crate::driver) fn attach_alone<Mc: Driven>(self, handle: &Handle<Mc>) -> ClusterHandle {
         let node = handle.clone();
-        Cluster {
+        ClusterHandle {
             state: self.0,
             node: Arc::new(move || Activity {
                 is_stopping: node.is_stopping(),

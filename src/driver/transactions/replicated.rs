@@ -14,7 +14,7 @@ use crate::commit::coordinator::Refusal;
 use crate::driver::adapter::reply::Promise;
 use crate::driver::event_loop::node::{Handle, Shared};
 use crate::driver::event_loop::stepper::NoticeHandler;
-use crate::driver::service::Cluster;
+use crate::driver::service::ClusterHandle;
 use crate::driver::service::cluster::{ClusterMonitor, Clustered, Watched};
 use crate::id::{NodeId, RequestId};
 use crate::internal::commit::{Call, CallFailure, CallSuccess, Owner, Stored};
@@ -36,9 +36,9 @@ type Driver<W> = Shared<Watched<Replica<W>>>;
 /// What the handles of a replica share.
 pub(super) struct ReplicaNode<W: Work> {
     pub(super) handle: Handle<Watched<Replica<W>>>,
-    /// `Cluster` contains `dyn Fn`s, so the compiler does not consider it unwind safe. We assert that it is:
+    /// `ClusterHandle` contains `dyn Fn`s, so the compiler does not consider it unwind safe. We assert that it is:
     /// it changes only under its own locks, so a panic in the caller leaves it intact.
-    pub(super) cluster: core::panic::AssertUnwindSafe<Cluster>,
+    pub(super) cluster: core::panic::AssertUnwindSafe<ClusterHandle>,
     waiters: Arc<Waiters<()>>,
 }
 

@@ -115,7 +115,7 @@ impl<W: Work> Setup<W> {
         self
     }
 
-    /// This replica is no founder: it waits until the leader [adds](crate::driver::service::Cluster::change_members) it. Use it for each
+    /// This replica is no founder: it waits until the leader [adds](crate::driver::service::ClusterHandle::change_members) it. Use it for each
     /// start of that replica. Its list of nodes has itself and the current members.
     #[must_use]
     pub fn joining(mut self) -> Self {
