@@ -162,7 +162,7 @@ use crate::machine::{Context, Input, InputOf, Machine};
 use crate::shared::Shared;
 
 pub use crate::durable::JOURNAL;
-pub use api::{End, Notice, Refusal, Rejection, Request, Resolution, Timer};
+pub use api::{End, Notice, Rejection, Request, RequestRefusal, Resolution, Timer};
 pub use attempts::{Attempt, PerStep};
 pub use canonical::Canonicalized;
 pub use config::{Config, ConfigError, Member};
@@ -302,7 +302,7 @@ fn refuse_superseded<D: Payload>(
     if let Input::Request(request) = input
         && let Some(id) = request.id()
     {
-        cx.notify_immediate(Notice::Refused { id, reason: Refusal::Superseded { epoch } });
+        cx.notify_immediate(Notice::Refused { id, reason: RequestRefusal::Superseded { epoch } });
     }
 }
 

@@ -2,8 +2,8 @@
 
 use quorate::either::{Either, Notice::Left, Notice::Right};
 use quorate::saga::{
-    Action, Answer, Call, End, Message, Notice, Orchestrator, Outcome, Refusal, Request, Resolution, Service,
-    Timer, service,
+    Action, Answer, Call, End, Message, Notice, Orchestrator, Outcome, Request, RequestRefusal, Resolution,
+    Service, Timer, service,
 };
 
 use super::{Input, Nodes, SagaSpec};
@@ -140,8 +140,8 @@ labels! {
 labels! {
     OUTCOMES = fn listed_outcome(notice: &NoticeOf<SagaSpec>) {
         Left(Notice::Accepted { .. }) => "accepted",
-        Left(Notice::Refused { reason: Refusal::TooLate, .. }) => "refused: too late",
-        Left(Notice::Refused { reason: Refusal::UnknownDefinition, .. }) => "refused: unknown definition",
+        Left(Notice::Refused { reason: RequestRefusal::TooLate, .. }) => "refused: too late",
+        Left(Notice::Refused { reason: RequestRefusal::UnknownDefinition, .. }) => "refused: unknown definition",
         Left(Notice::Call(_)) => "call",
         Left(Notice::CompensationStarted { .. }) => "compensation started",
         Left(Notice::Stuck { .. }) => "stuck",

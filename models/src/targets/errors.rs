@@ -48,7 +48,7 @@ pub fn errors(bytes: &[u8]) -> Outcome {
             #[cfg(feature = "rpc")]
             texts::<quorate::rpc::CallError>,
             #[cfg(feature = "saga")]
-            texts::<quorate::saga::Refusal>,
+            texts::<quorate::saga::RequestRefusal>,
             #[cfg(feature = "saga")]
             texts::<quorate::saga::Rejection>,
             #[cfg(feature = "saga")]

@@ -138,7 +138,7 @@ pub enum Notice<D> {
         /// The request.
         id: RequestId,
         /// The reason, and the remedy.
-        reason: Refusal,
+        reason: RequestRefusal,
     },
     /// A call for a step whose service is the orchestrator's own node. The application carries it out as any service
     /// would, and replies with [`Request::Answer`].
@@ -195,7 +195,7 @@ pub enum Notice<D> {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[non_exhaustive]
-pub enum Refusal {
+pub enum RequestRefusal {
     /// `max_sagas` sagas are retained: forget ended ones, or try again later. A participant counts from the oldest saga
     /// that it began and that is not forgotten.
     Full,
@@ -230,7 +230,7 @@ pub enum Refusal {
     Unreadable,
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for RequestRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::TooLarge { limit } => return write!(f, "too large: the limit is {limit} bytes"),
@@ -255,7 +255,7 @@ impl fmt::Display for Refusal {
     }
 }
 
-impl core::error::Error for Refusal {}
+impl core::error::Error for RequestRefusal {}
 
 /// Why an answer was rejected: no correct service sends it, or it is outdated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

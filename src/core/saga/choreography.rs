@@ -148,7 +148,7 @@ use crate::id::NodeId;
 use crate::machine::{Context, Input, InputOf, Machine};
 use crate::shared::Shared;
 
-pub use super::Refusal;
+pub use super::RequestRefusal as Refusal;
 pub use crate::durable::JOURNAL;
 pub use api::{Notice, Rejection, Request, Timer};
 pub use config::{Config, ConfigError, Member};

@@ -1,12 +1,12 @@
 //! Permutes node ids, for symmetry reduction in model checkers: see [`Permute`].
 
 use super::{
-    Action, Cause, DefinitionId, End, Entry, Epoch, Event, Orchestrator, Outcome, Refusal, Rejection,
+    Action, Cause, DefinitionId, End, Entry, Epoch, Event, Orchestrator, Outcome, Rejection, RequestRefusal,
     Resolution, SagaId, SagaState, StepId, TaskId, Timer, Version,
 };
 use crate::id::{Permutation, Permute, no_nodes_inside};
 
-no_nodes_inside!(Action, Cause, End, Event, Outcome, Refusal, Rejection, Resolution, Timer);
+no_nodes_inside!(Action, Cause, End, Event, Outcome, RequestRefusal, Rejection, Resolution, Timer);
 no_nodes_inside!(DefinitionId, Epoch, SagaId, StepId, TaskId, Version);
 
 /// Does nothing. The configuration contains the node ids of the services, and we do not rename those. So a

@@ -1,6 +1,6 @@
 //! Handles requests from the application: begin, cancel, resolve and forget a saga.
 //!
-//! All replies wait until the earlier records are fsynced. That includes refusals: `Refusal::Exists`, for
+//! All replies wait until the earlier records are fsynced. That includes refusals: `RequestRefusal::Exists`, for
 //! example, may be due to a saga whose record a crash could still lose.
 
 use alloc::boxed::Box;
@@ -9,7 +9,8 @@ use super::config::find;
 use super::progress::Saga;
 use super::{
     Action, Call, Cause, DefinitionId, Entry, Epoch, Event, FORGOTTEN, IdempotencyKey, Kind, Message, Notice,
-    Orchestrator, Payload, Refusal, Request, Resolution, SagaId, SagaState, StepId, TaskId, Timer, Version,
+    Orchestrator, Payload, Request, RequestRefusal, Resolution, SagaId, SagaState, StepId, TaskId, Timer,
+    Version,
 };
 use crate::durable::Record;
 use crate::id::{NodeId, RequestId};
@@ -43,29 +44,29 @@ impl<D: Payload> Orchestrator<D> {
         version: Version,
         input: D,
         cx: &mut impl Context<Self>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), RequestRefusal> {
         if let Some(known) = self.sagas.get(&saga) {
             let known = &known.state;
             let same = (known.definition, known.version) == (definition, version) && known.input == input;
             if !same {
-                return Err(Refusal::Exists);
+                return Err(RequestRefusal::Exists);
             }
             cx.notify(Notice::Accepted { id });
             return Ok(());
         }
         if self.highest_forgotten.is_some_and(|upto| saga <= upto) {
-            return Err(Refusal::IdTooLow);
+            return Err(RequestRefusal::IdTooLow);
         }
         let known = find(&self.config.definitions, definition, version);
         let is_sent = known.is_some_and(|(_, plan)| plan.steps().iter().any(|step| step.service != self.me));
         check_input(&input, self.config.max_input_bytes, is_sent.then_some(trial_message), cx)?;
         if !cx.can_encode(&|| trial_message(input.clone())) {
-            return Err(Refusal::Unreadable);
+            return Err(RequestRefusal::Unreadable);
         }
         if self.sagas.len() >= self.config.max_sagas {
-            return Err(Refusal::Full);
+            return Err(RequestRefusal::Full);
         }
-        let (place, plan) = known.ok_or(Refusal::UnknownDefinition)?;
+        let (place, plan) = known.ok_or(RequestRefusal::UnknownDefinition)?;
         let (state, deadline) = (SagaState::new(plan, input), plan.deadline());
         let entry = Entry::Saga { saga, state: Box::new(state.clone()) };
         let log_index = self.journal.append(saga, None, entry, cx);
@@ -78,14 +79,19 @@ impl<D: Payload> Orchestrator<D> {
         Ok(())
     }
 
-    fn cancel(&mut self, id: RequestId, saga: SagaId, cx: &mut impl Context<Self>) -> Result<(), Refusal> {
-        let state = &self.sagas.get(&saga).ok_or(Refusal::UnknownSaga)?.state;
-        let plan = self.definition(saga).ok_or(Refusal::UnknownDefinition)?;
+    fn cancel(
+        &mut self,
+        id: RequestId,
+        saga: SagaId,
+        cx: &mut impl Context<Self>,
+    ) -> Result<(), RequestRefusal> {
+        let state = &self.sagas.get(&saga).ok_or(RequestRefusal::UnknownSaga)?.state;
+        let plan = self.definition(saga).ok_or(RequestRefusal::UnknownDefinition)?;
         // If the saga is already being compensated, for whatever reason, accept the request without changing
         // anything.
         let back = state.cause.is_some();
         if !back && !state.can_start_compensation(plan) {
-            return Err(Refusal::TooLate);
+            return Err(RequestRefusal::TooLate);
         }
         if !back {
             self.start_compensation(saga, Event::CompensationStarted(Cause::Cancelled), cx);
@@ -101,12 +107,12 @@ impl<D: Payload> Orchestrator<D> {
         step: StepId,
         resolution: Resolution,
         cx: &mut impl Context<Self>,
-    ) -> Result<(), Refusal> {
-        let state = &self.sagas.get(&saga).ok_or(Refusal::UnknownSaga)?.state;
-        let plan = self.definition(saga).ok_or(Refusal::UnknownDefinition)?;
+    ) -> Result<(), RequestRefusal> {
+        let state = &self.sagas.get(&saga).ok_or(RequestRefusal::UnknownSaga)?.state;
+        let plan = self.definition(saga).ok_or(RequestRefusal::UnknownDefinition)?;
         let kind = plan.step(step).map(|step| step.kind);
         if !state.stuck.contains(step) {
-            return Err(Refusal::NotStuck);
+            return Err(RequestRefusal::NotStuck);
         }
         match (resolution, state.direction(), kind) {
             (Resolution::Retry, ..) => self.record(saga, Event::Unstuck(step), cx),
@@ -117,24 +123,29 @@ impl<D: Payload> Orchestrator<D> {
                 cx.notify(Notice::Accepted { id });
                 return Ok(());
             }
-            (Resolution::WithoutEffect, ..) => return Err(Refusal::InvalidResolution),
+            (Resolution::WithoutEffect, ..) => return Err(RequestRefusal::InvalidResolution),
         }
         cx.notify(Notice::Accepted { id });
         self.advance(saga, resolution == Resolution::Retry, cx);
         Ok(())
     }
 
-    fn forget(&mut self, id: RequestId, saga: SagaId, cx: &mut impl Context<Self>) -> Result<(), Refusal> {
+    fn forget(
+        &mut self,
+        id: RequestId,
+        saga: SagaId,
+        cx: &mut impl Context<Self>,
+    ) -> Result<(), RequestRefusal> {
         let Some(known) = self.sagas.get(&saga) else {
             if self.highest_forgotten.is_none_or(|upto| saga > upto) {
-                return Err(Refusal::UnknownSaga);
+                return Err(RequestRefusal::UnknownSaga);
             }
             cx.notify(Notice::Accepted { id });
             return Ok(());
         };
-        let plan = self.definition(saga).ok_or(Refusal::UnknownDefinition)?;
+        let plan = self.definition(saga).ok_or(RequestRefusal::UnknownDefinition)?;
         if known.state.end(plan).is_none() {
-            return Err(Refusal::Running);
+            return Err(RequestRefusal::Running);
         }
         // Persist `highest_forgotten` before we remove the saga. Otherwise, after a crash, the application
         // could begin a new saga with the same id, and services would take its calls for duplicates.
@@ -157,14 +168,14 @@ pub(super) fn check_input<D: Payload, Mc: Machine>(
     max_input_bytes: usize,
     trial: Option<impl Fn(D) -> Mc::Message>,
     cx: &impl Context<Mc>,
-) -> Result<(), Refusal> {
+) -> Result<(), RequestRefusal> {
     let room = if trial.is_some() { payload_room(0, cx) } else { usize::MAX };
     let limit = max_input_bytes.min(room);
     let size = input.size_bytes();
     if size > max_input_bytes
         || trial.is_some_and(|trial| payload_bytes(size, &|| trial(input.clone()), cx) > room)
     {
-        return Err(Refusal::TooLarge { limit });
+        return Err(RequestRefusal::TooLarge { limit });
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Every queue, map and log has a limit. A request above the limit is refused.
 
-use quorate::saga::{Action, End, Entry, JOURNAL, Notice, OnUnknownOutcome, Refusal, SagaId};
+use quorate::saga::{Action, End, Entry, JOURNAL, Notice, OnUnknownOutcome, RequestRefusal, SagaId};
 
 use crate::bench::{Bench, Fate, SAGA, diamond, s};
 
@@ -8,7 +8,8 @@ use crate::bench::{Bench, Fate, SAGA, diamond, s};
 fn the_limit_of_sagas_includes_ended_ones() {
     let mut bench = Bench::with([diamond(OnUnknownOutcome::Retry)], |config| config.max_sagas = 2);
     let ids: Vec<_> = (1..=3).map(|saga| bench.begin_as(SagaId(saga))).collect();
-    let full = |bench: &Bench, id| bench.answers(id) == [Notice::Refused { id, reason: Refusal::Full }];
+    let full =
+        |bench: &Bench, id| bench.answers(id) == [Notice::Refused { id, reason: RequestRefusal::Full }];
     assert!(full(&bench, ids[2]) && !full(&bench, ids[1]));
     bench.run();
     let id = bench.begin_as(SagaId(3));

@@ -2,7 +2,7 @@
 
 use quorate::id::{ClusterId, RequestId};
 use quorate::machine::{Input, Machine};
-use quorate::saga::{Action, Config, End, Epoch, Message, Notice, OnUnknownOutcome, Refusal, Request};
+use quorate::saga::{Action, Config, End, Epoch, Message, Notice, OnUnknownOutcome, Request, RequestRefusal};
 use quorate::time::Time;
 
 use crate::bench::{Bench, Fate, INPUT, SAGA, diamond, s};
@@ -71,7 +71,7 @@ fn an_executor_that_learns_of_a_later_epoch_stops() {
     assert!(bench.notices.contains(&Notice::Superseded { epoch: Epoch(2) }));
     let id = RequestId(99);
     bench.step_at(0, Input::Request(Request::Cancel { id, saga: SAGA }));
-    let refused = Notice::Refused { id, reason: Refusal::Superseded { epoch: Epoch(2) } };
+    let refused = Notice::Refused { id, reason: RequestRefusal::Superseded { epoch: Epoch(2) } };
     assert_eq!(bench.answers(id), [refused]);
     assert_eq!(bench.end(), Some(End::Completed));
 }

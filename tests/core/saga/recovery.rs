@@ -4,7 +4,7 @@ use quorate::durable::{Record, Recover, RecoverError};
 use quorate::id::{ClusterId, NodeId};
 use quorate::saga::{
     Action, Cell, Config, Definition, EPOCH, End, Entry, Epoch, Event, FORGOTTEN, JOURNAL, Notice,
-    OnUnknownOutcome, Orchestrator, Refusal, SagaId, Version,
+    OnUnknownOutcome, Orchestrator, RequestRefusal, SagaId, Version,
 };
 
 use crate::bench::{Bench, DEFINITION, Disk, ME, SAGA, VERSION, diamond, forward_diamond, member, s};
@@ -82,7 +82,7 @@ fn a_saga_waits_while_its_definition_is_missing() {
     assert!(bench.notices.contains(&shelved));
     assert!(!bench.fire_one() && bench.network.is_empty(), "the saga must wait");
     for request in [bench.cancel(), bench.resolve(0, quorate::saga::Resolution::Retry), bench.forget(SAGA)] {
-        let refused = Notice::Refused { id: request, reason: Refusal::UnknownDefinition };
+        let refused = Notice::Refused { id: request, reason: RequestRefusal::UnknownDefinition };
         assert_eq!(bench.answers(request), [refused]);
     }
     let other = bench.request(|id| quorate::saga::Request::Begin {

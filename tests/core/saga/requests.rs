@@ -3,8 +3,8 @@
 use quorate::id::RequestId;
 use quorate::machine::{Input, Machine};
 use quorate::saga::{
-    Action, DefinitionId, End, IdempotencyKey, Kind, Notice, OnUnknownOutcome, Outcome, Policy, Refusal,
-    Request, Resolution, SagaId, Step, StepGraph, StepId, TaskId, Version,
+    Action, DefinitionId, End, IdempotencyKey, Kind, Notice, OnUnknownOutcome, Outcome, Policy, Request,
+    RequestRefusal, Resolution, SagaId, Step, StepGraph, StepId, TaskId, Version,
 };
 use quorate::time::Time;
 
@@ -20,7 +20,7 @@ fn begin(bench: &mut Bench, saga: u64, definition: u64, version: u32, input: u32
     })
 }
 
-fn refused(bench: &Bench, id: RequestId) -> Refusal {
+fn refused(bench: &Bench, id: RequestId) -> RequestRefusal {
     match bench.answers(id)[..] {
         [Notice::Refused { reason, .. }] => reason,
         ref other => panic!("not a single refusal: {other:?}"),
@@ -35,7 +35,7 @@ fn a_repeated_begin_is_accepted_and_happens_once() {
     assert_eq!((bench.answers(first).len(), bench.answers(again)), (1, vec![Notice::Accepted { id: again }]));
     assert_eq!(bench.network.len(), 1);
     let other = begin(&mut bench, SAGA.0, DEFINITION.0, VERSION.0, INPUT + 1);
-    assert_eq!(refused(&bench, other), Refusal::Exists);
+    assert_eq!(refused(&bench, other), RequestRefusal::Exists);
 }
 
 #[test]
@@ -43,7 +43,7 @@ fn a_definition_that_is_not_configured_is_refused() {
     let mut bench = Bench::new(diamond(OnUnknownOutcome::Retry));
     for (definition, version) in [(1, 2), (2, 1)] {
         let id = begin(&mut bench, 1, definition, version, INPUT);
-        assert_eq!(refused(&bench, id), Refusal::UnknownDefinition);
+        assert_eq!(refused(&bench, id), RequestRefusal::UnknownDefinition);
     }
 }
 
@@ -52,7 +52,7 @@ fn only_an_ended_saga_is_forgotten_and_its_id_is_not_reused() {
     let mut bench = Bench::new(diamond(OnUnknownOutcome::Retry));
     bench.begin();
     let early = bench.forget(SAGA);
-    assert_eq!(refused(&bench, early), Refusal::Running);
+    assert_eq!(refused(&bench, early), RequestRefusal::Running);
     bench.run();
     for _ in 0..2 {
         let forgotten = bench.forget(SAGA);
@@ -61,11 +61,11 @@ fn only_an_ended_saga_is_forgotten_and_its_id_is_not_reused() {
     assert_eq!(bench.machine().sagas().len(), 0);
     for _ in 0..2 {
         let again = bench.begin();
-        assert_eq!(refused(&bench, again), Refusal::IdTooLow);
+        assert_eq!(refused(&bench, again), RequestRefusal::IdTooLow);
         bench.crash();
     }
     let unknown = bench.forget(SagaId(2));
-    assert_eq!(refused(&bench, unknown), Refusal::UnknownSaga);
+    assert_eq!(refused(&bench, unknown), RequestRefusal::UnknownSaga);
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn a_saga_cannot_be_cancelled_once_the_pivot_has_begun() {
     }
     for _ in 0..2 {
         let late = bench.cancel();
-        assert_eq!(refused(&bench, late), Refusal::TooLate);
+        assert_eq!(refused(&bench, late), RequestRefusal::TooLate);
         bench.run();
     }
     assert_eq!(bench.end(), Some(End::Completed));
@@ -92,7 +92,7 @@ fn cancelling_a_saga_under_compensation_is_accepted() {
     let cancelled = bench.cancel();
     assert_eq!(bench.answers(cancelled), [Notice::Accepted { id: cancelled }]);
     let unknown = bench.request(|id| Request::Cancel { id, saga: SagaId(9) });
-    assert_eq!(refused(&bench, unknown), Refusal::UnknownSaga);
+    assert_eq!(refused(&bench, unknown), RequestRefusal::UnknownSaga);
 }
 
 #[test]
@@ -102,13 +102,13 @@ fn only_a_stuck_step_is_resolved_and_only_a_pivot_to_never() {
     bench.set_fates(1, Action::Undo, &[Fate::Refused; 2]);
     bench.begin();
     let early = bench.resolve(1, Resolution::Succeeded);
-    assert_eq!(refused(&bench, early), Refusal::NotStuck);
+    assert_eq!(refused(&bench, early), RequestRefusal::NotStuck);
     bench.run();
     let never = bench.resolve(1, Resolution::WithoutEffect);
-    assert_eq!(refused(&bench, never), Refusal::InvalidResolution);
+    assert_eq!(refused(&bench, never), RequestRefusal::InvalidResolution);
     for step in [0, 4, 255] {
         let other = bench.resolve(step, Resolution::Succeeded);
-        assert_eq!(refused(&bench, other), Refusal::NotStuck);
+        assert_eq!(refused(&bench, other), RequestRefusal::NotStuck);
     }
     assert_eq!(bench.end(), None);
 }
@@ -143,5 +143,5 @@ fn answers_wait_until_the_saga_is_durable() {
     }
     assert_eq!(executor.ledger.next_output(), None, "a refusal also implies that the saga exists");
     bench.settle(0);
-    assert_eq!(refused(&bench, RequestId(3)), Refusal::Exists);
+    assert_eq!(refused(&bench, RequestId(3)), RequestRefusal::Exists);
 }

@@ -3,7 +3,7 @@
 use quorate::saga::{Action, Cause, End, OnUnknownOutcome, Resolution};
 
 use crate::bench::{Bench, Fate, diamond, diamond_with_tail, forward_diamond, s};
-use crate::protocol::{Notice, Refusal};
+use crate::protocol::Notice;
 
 const DO: Action = Action::Do;
 const UNDO: Action = Action::Undo;
@@ -151,7 +151,10 @@ fn a_refused_pivot_starts_compensation() {
 fn an_input_that_is_too_large_is_refused() {
     let mut bench = Bench::with([diamond(OnUnknownOutcome::Retry)], |config| config.max_input_bytes = 3);
     let id = bench.begin();
-    assert_eq!(bench.answers(id), [Notice::Refused { id, reason: Refusal::TooLarge { limit: 3 } }]);
+    assert_eq!(
+        bench.answers(id),
+        [Notice::Refused { id, reason: quorate::saga::RequestRefusal::TooLarge { limit: 3 } }]
+    );
 }
 
 #[test]

@@ -6,8 +6,8 @@ use quorate::id::NodeId;
 use quorate::machine::{Input, InputOf};
 use quorate::saga::{
     Action, Answer, Attempt, Call, Cause, Config, DefinitionId, End, Epoch, IdempotencyKey, Kind, Message,
-    Notice, OnUnknownOutcome, Orchestrator, Outcome, Refusal, Rejection, Request, Resolution, SagaId, StepId,
-    Timer, Version,
+    Notice, OnUnknownOutcome, Orchestrator, Outcome, Rejection, Request, RequestRefusal, Resolution, SagaId,
+    StepId, Timer, Version,
 };
 use quorate::time::Delay;
 
@@ -177,7 +177,7 @@ impl Reference {
 
     fn on_request(&mut self, request: Request<Vec<u8>>) {
         if let Some(epoch) = self.superseded {
-            let reason = Refusal::Superseded { epoch };
+            let reason = RequestRefusal::Superseded { epoch };
             return self.notices.extend(request.id().map(|id| Notice::Refused { id, reason }));
         }
         let (id, outcome) = match request {
@@ -194,21 +194,26 @@ impl Reference {
             .push(outcome.map_or_else(|reason| Notice::Refused { id, reason }, |()| Notice::Accepted { id }));
     }
 
-    fn begin(&mut self, id: SagaId, name: (DefinitionId, Version), input: Vec<u8>) -> Result<(), Refusal> {
+    fn begin(
+        &mut self,
+        id: SagaId,
+        name: (DefinitionId, Version),
+        input: Vec<u8>,
+    ) -> Result<(), RequestRefusal> {
         if let Some(saga) = self.sagas.get(&id) {
             let is_repeated = (saga.graph.id, saga.graph.version) == name && saga.input == input;
-            return if is_repeated { Ok(()) } else { Err(Refusal::Exists) };
+            return if is_repeated { Ok(()) } else { Err(RequestRefusal::Exists) };
         } else if Some(id) <= self.forgotten {
-            return Err(Refusal::IdTooLow);
+            return Err(RequestRefusal::IdTooLow);
         } else if input.len() > self.max_input_bytes {
-            return Err(Refusal::TooLarge { limit: self.max_input_bytes });
+            return Err(RequestRefusal::TooLarge { limit: self.max_input_bytes });
         } else if input == UNREADABLE {
-            return Err(Refusal::Unreadable);
+            return Err(RequestRefusal::Unreadable);
         } else if self.sagas.len() == self.max_sagas {
-            return Err(Refusal::Full);
+            return Err(RequestRefusal::Full);
         }
         let graph = self.deployed.iter().find(|graph| (graph.id, graph.version) == name);
-        let graph = graph.ok_or(Refusal::UnknownDefinition)?.clone();
+        let graph = graph.ok_or(RequestRefusal::UnknownDefinition)?.clone();
         let steps = vec![Step::default(); graph.steps.len()];
         self.sagas
             .insert(id, Saga { graph, input, is_deployed: true, awaits_deadline: true, cause: None, steps });
@@ -217,23 +222,23 @@ impl Reference {
         Ok(())
     }
 
-    fn deployed_saga(&mut self, id: SagaId) -> Result<&mut Saga, Refusal> {
-        let saga = self.sagas.get_mut(&id).ok_or(Refusal::UnknownSaga)?;
-        if saga.is_deployed { Ok(saga) } else { Err(Refusal::UnknownDefinition) }
+    fn deployed_saga(&mut self, id: SagaId) -> Result<&mut Saga, RequestRefusal> {
+        let saga = self.sagas.get_mut(&id).ok_or(RequestRefusal::UnknownSaga)?;
+        if saga.is_deployed { Ok(saga) } else { Err(RequestRefusal::UnknownDefinition) }
     }
 
-    fn cancel(&mut self, id: SagaId) -> Result<(), Refusal> {
+    fn cancel(&mut self, id: SagaId) -> Result<(), RequestRefusal> {
         if self.deployed_saga(id)?.can_compensate() {
             self.compensate(id, Cause::Cancelled);
         }
-        self.saga(id).cause.map(drop).ok_or(Refusal::TooLate)
+        self.saga(id).cause.map(drop).ok_or(RequestRefusal::TooLate)
     }
 
-    fn resolve(&mut self, id: SagaId, step: StepId, resolution: Resolution) -> Result<(), Refusal> {
+    fn resolve(&mut self, id: SagaId, step: StepId, resolution: Resolution) -> Result<(), RequestRefusal> {
         let saga = self.deployed_saga(id)?;
         let at = usize::from(step.0);
         if !saga.steps.get(at).is_some_and(|step| step.is_stuck) {
-            return Err(Refusal::NotStuck);
+            return Err(RequestRefusal::NotStuck);
         }
         match (resolution, saga.cause) {
             (Resolution::Retry, _) => {
@@ -244,16 +249,16 @@ impl Reference {
             (Resolution::Succeeded, None) => self.finish(id, at, Outcome::Done),
             (Resolution::Succeeded, Some(_)) => self.finish(id, at, Outcome::Undone),
             (_, None) if saga.graph.pivot() == Some(at) => self.finish(id, at, Outcome::Refused),
-            _ => return Err(Refusal::InvalidResolution),
+            _ => return Err(RequestRefusal::InvalidResolution),
         }
         Ok(())
     }
 
-    fn forget(&mut self, id: SagaId) -> Result<(), Refusal> {
+    fn forget(&mut self, id: SagaId) -> Result<(), RequestRefusal> {
         if !self.sagas.contains_key(&id) && Some(id) <= self.forgotten {
             return Ok(());
         }
-        self.deployed_saga(id)?.end().ok_or(Refusal::Running)?;
+        self.deployed_saga(id)?.end().ok_or(RequestRefusal::Running)?;
         self.sagas.remove(&id);
         self.forgotten = self.forgotten.max(Some(id));
         Ok(())

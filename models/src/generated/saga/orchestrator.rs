@@ -4,8 +4,8 @@ use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::machine::{Input, InputOf};
 use quorate::on_raft::Replicated;
 use quorate::saga::{
-    Action, Attempt, Call, Config, End, Epoch, Member, Message, Notice, Orchestrator, Outcome, Refusal,
-    Request, Resolution, SagaId, StepId, TaskId, Timer,
+    Action, Attempt, Call, Config, End, Epoch, Member, Message, Notice, Orchestrator, Outcome, Request,
+    RequestRefusal, Resolution, SagaId, StepId, TaskId, Timer,
 };
 
 use super::graphs::{Graph, NODES, step_id};
@@ -63,7 +63,7 @@ fn simulate(run: &mut Run) {
             notice,
             Notice::Rejected { .. }
                 | Notice::Superseded { .. }
-                | Notice::Refused { reason: Refusal::Superseded { .. }, .. }
+                | Notice::Refused { reason: RequestRefusal::Superseded { .. }, .. }
         )
     };
     let mut world = World {

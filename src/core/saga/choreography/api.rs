@@ -4,7 +4,7 @@ use core::fmt;
 
 use super::{Answer, Call, GlobalSagaId};
 use crate::id::{NodeId, RequestId};
-use crate::saga::{Action, Cause, DefinitionId, End, Refusal, Resolution, SagaId, StepId, Version};
+use crate::saga::{Action, Cause, DefinitionId, End, RequestRefusal, Resolution, SagaId, StepId, Version};
 
 /// The timers of a participant. Their number is bounded, as sagas and their steps are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -117,7 +117,7 @@ pub enum Notice<D> {
         /// The request.
         id: RequestId,
         /// The reason, and the remedy.
-        reason: Refusal,
+        reason: RequestRefusal,
     },
     /// Do or undo a step, and reply with [`Request::Answer`].
     Call(Call<D>),

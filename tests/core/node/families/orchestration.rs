@@ -4,8 +4,8 @@ use quorate::either::{self, Either};
 use quorate::id::RequestId;
 use quorate::saga::service::{self, Service};
 use quorate::saga::{
-    Config, Definition, DefinitionId, End, Kind, Notice, Orchestrator, Policy, Refusal, Request, SagaId,
-    Step, StepGraph, TaskId, Version, choreography,
+    Config, Definition, DefinitionId, End, Kind, Notice, Orchestrator, Policy, Request, RequestRefusal,
+    SagaId, Step, StepGraph, TaskId, Version, choreography,
 };
 use quorate::saga_on_raft::OrchestratorOnRaft;
 
@@ -79,7 +79,7 @@ fn an_input_that_fits_no_message_is_refused() {
     let mut orchestrator = Fleet::<Orchestrator<Blob>>::new(1, |me, _| member(me, config(TWO)));
     let mut initiator = Fleet::<choreography::Participant<Blob>>::new(1, |me, _| choreographed(me));
     let id = RequestId(0);
-    let reason = Refusal::TooLarge { limit: LIMIT };
+    let reason = RequestRefusal::TooLarge { limit: LIMIT };
     for input in Blob::too_large(LIMIT) {
         assert_eq!(orchestrator.answer(ONE, begin(input.clone())), Some(Notice::Refused { id, reason }));
         let begin = choreography::Request::Begin {
@@ -104,7 +104,7 @@ fn begin_on_raft(fleet: &mut Fleet<OrchestratorOnRaft<Blob>>, input: Blob) -> Re
     fleet.net.ask(fleet.leader(), begin(input));
     fleet.first(|_, _, notice| match notice {
         on_raft::Notice::Inner(Notice::Accepted { .. }) => Some(Ok(())),
-        on_raft::Notice::Inner(Notice::Refused { reason: Refusal::TooLarge { limit }, .. }) => {
+        on_raft::Notice::Inner(Notice::Refused { reason: RequestRefusal::TooLarge { limit }, .. }) => {
             Some(Err(limit))
         }
         _ => None,
