@@ -5,6 +5,7 @@ use core::time::Duration;
 use std::path::Path;
 use std::sync::Arc;
 
+use super::Event;
 use super::definition::Format;
 use super::router::Router;
 use super::setup::{Disk, Running};
@@ -55,7 +56,7 @@ impl Setup {
     /// The answer [`not_yet`](super::Failure::not_yet) counts as a success, and the later failures of that step do not count at this leader.
     ///
     /// A yield holds back no call. The leader hands over at the first moment at which no step runs that is
-    /// [at most once](super::Saga::at_most_once) or has one attempt, and reports [`YieldDeferred`](service::Event::YieldDeferred)
+    /// [at most once](super::Saga::at_most_once) or has one attempt, and reports [`YieldDeferred`](Event::YieldDeferred)
     /// if it has to wait for that. For as long as a graceful stop would wait, it prefers a moment without any call. After that
     /// the next leader repeats the running calls, which costs them no attempt.
     ///
@@ -193,7 +194,7 @@ impl Setup {
         member: on_raft::Member<Member<Config>>,
         mut router: Router,
         drain_time: Duration,
-    ) -> Result<(Running, ClusterHandle), StartError> {
+    ) -> Result<(Running, ClusterHandle<Event>), StartError> {
         self.own.listen(&mut self.options)?;
         let store = Disk::open(directory, self.options.identity).map_err(StartError::Store)?;
         let config = gateway::Config {
@@ -253,7 +254,7 @@ impl NoticeHandler<Watched<Gateway>> for ReplicaRouter {
                     "the step {failing:?} keeps failing, but this node stays the leader while calls run that cannot be \
                      repeated, such as one of {key:?}. To move the leadership now, use `members lead`"
                 );
-                router.monitor.report(service::Event::YieldDeferred { description });
+                router.monitor.report(Event::YieldDeferred { description });
             }
             gateway::Notice::Stopped => router.requests.end_drain(),
         }

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+#[cfg(feature = "raft")]
+use super::Event;
 use super::definition::Catalog;
 use super::workers::Workers;
 use super::{Error, Refusal, Report, SagaStatistics, Status, stamped};
@@ -15,7 +17,7 @@ use crate::driver::event_loop::stepper::NoticeHandler;
 use crate::driver::network::options::Options;
 use crate::driver::runtime::{Callers, catch_unwind, lock};
 #[cfg(feature = "raft")]
-use crate::driver::service::{Event, cluster::ClusterMonitor};
+use crate::driver::service::cluster::ClusterMonitor;
 use crate::id::RequestId;
 use crate::internal::saga::{ArchivePressure, archive_pressure};
 use crate::saga::SagaId;
@@ -159,7 +161,7 @@ pub(super) struct Router {
     /// Whether the log of this replica says that new sagas are held. Followers know that too.
     holds_starts: bool,
     #[cfg(feature = "raft")]
-    pub(super) monitor: ClusterMonitor,
+    pub(super) monitor: ClusterMonitor<Event>,
 }
 
 impl Router {

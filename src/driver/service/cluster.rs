@@ -29,7 +29,7 @@ use crate::internal::replicated::{AddressBook, Vitals, Watch};
 use crate::machine::{Capabilities, Context, Effect, EffectOf, Input, InputOf, Machine, Origin};
 use crate::on_raft::{ChangeOf, Notice, OnRaft, Replicated};
 use crate::raft::{self, MemberChange, Refusal, Role, StoreId};
-use crate::replicated::{Cause, Error};
+use crate::replicated::{Cause, Error, Operation};
 use crate::time::{Delay, Time};
 
 /// The most events that wait for the application.
@@ -41,9 +41,12 @@ const CHANGES_MAX: usize = 16;
 /// One node's view of its cluster, for operators: members, health and events. Clones refer to the same node.
 ///
 /// The methods equal those of a [`Service`](super::Service). A node that is not replicated is ready while it runs, and has no members.
+///
+/// `E` is the type of the node's events. Sagas have their own, `sagas::Event`.
 #[derive(Clone)]
-pub struct ClusterHandle {
+pub struct ClusterHandle<E = Event> {
     state: Arc<State>,
+    events: Arc<Channel<E>>,
     node: Arc<dyn Fn() -> Activity + Send + Sync>,
     change: Arc<Change>,
 }
@@ -70,13 +73,12 @@ struct State {
     /// `None` if the node is not replicated.
     view: Option<Mutex<View>>,
     changes: Mutex<Callers<Promise>>,
-    events: Channel<Event>,
     runtime: Runtime,
     #[cfg(feature = "driver-tls")]
     tls: Option<crate::driver::network::tls::Tls>,
 }
 
-impl ClusterHandle {
+impl<E> ClusterHandle<E> {
     /// Whether this node is ready or what it waits for, and what it knows about each member. It never waits for the node.
     #[must_use]
     pub fn health(&self) -> Health {
@@ -138,17 +140,17 @@ impl ClusterHandle {
     /// Blocks until the next event, and takes it. `None` once the node has stopped and all events were taken. The application
     /// may ignore events: only the latest 1,024 are retained.
     #[must_use]
-    pub fn next_event(&self) -> Option<Event> {
+    pub fn next_event(&self) -> Option<E> {
         block_on(self.next_event_async())
     }
 
     /// As [`next_event`](Self::next_event), for asynchronous code.
-    pub async fn next_event_async(&self) -> Option<Event> {
-        self.state.events.pop().await
+    pub async fn next_event_async(&self) -> Option<E> {
+        self.events.pop().await
     }
 }
 
-impl fmt::Debug for ClusterHandle {
+impl<E> fmt::Debug for ClusterHandle<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ClusterHandle").finish_non_exhaustive()
     }
@@ -169,39 +171,65 @@ impl State {
     }
 }
 
-/// The event loop's side of a [`ClusterHandle`], which publishes health and events. Drop it when the node stops.
-pub(in crate::driver) struct ClusterMonitor(Arc<State>);
+/// An adapter's type of events. It can express those that every replica reports.
+pub(in crate::driver) trait ClusterEvent {
+    const REGISTERING: Self;
+    const SNAPSHOT_FAILED: Self;
 
-impl ClusterMonitor {
+    fn of_raft(notice: raft::Notice<Operation>) -> Self;
+
+    fn log(&self);
+}
+
+impl ClusterEvent for Event {
+    const REGISTERING: Self = Self::Registering;
+    const SNAPSHOT_FAILED: Self = Self::SnapshotFailed;
+
+    fn of_raft(notice: raft::Notice<Operation>) -> Self {
+        Self::Raft(notice)
+    }
+
+    fn log(&self) {
+        Self::log(self);
+    }
+}
+
+/// The event loop's side of a [`ClusterHandle`], which publishes health and events. Drop it when the node stops.
+pub(in crate::driver) struct ClusterMonitor<E = Event> {
+    state: Arc<State>,
+    events: Arc<Channel<E>>,
+}
+
+impl<E: ClusterEvent> ClusterMonitor<E> {
     /// For a node that is not replicated.
     pub(in crate::driver) fn alone(options: &Options) -> Self {
         Self::new(options, None)
     }
 
     fn new(options: &Options, view: Option<View>) -> Self {
-        Self(Arc::new(State {
+        let state = Arc::new(State {
             health: Mutex::new((Watch::default(), Vitals::alone(options.identity, options.runtime.now()))),
             view: view.map(Mutex::new),
             changes: Mutex::new(Callers::new(CHANGES_MAX)),
-            events: Channel::new(),
             runtime: options.runtime.clone(),
             #[cfg(feature = "driver-tls")]
             tls: options.tls.clone(),
-        }))
+        });
+        Self { state, events: Arc::new(Channel::new()) }
     }
 
-    pub(in crate::driver) fn handle(&self) -> Unattached {
-        Unattached(Arc::clone(&self.0))
+    pub(in crate::driver) fn handle(&self) -> Unattached<E> {
+        Unattached { state: Arc::clone(&self.state), events: Arc::clone(&self.events) }
     }
 
-    pub(in crate::driver) fn report(&self, event: Event) {
+    pub(in crate::driver) fn report(&self, event: E) {
         event.log();
-        self.0.events.push(event, EVENTS_MAX);
+        self.events.push(event, EVENTS_MAX);
     }
 
     /// Handles the notices that concern operators, and ignores the others.
     pub(in crate::driver) fn on_notice<R, N, Mc: Driven>(&self, notice: &Notice<R, N>, node: &Shared<Mc>) {
-        let state = &self.0;
+        let state = &self.state;
         let Some(view) = &state.view else { return };
         let of_raft = match *notice {
             Notice::MembersChanged { ref members } => {
@@ -221,7 +249,7 @@ impl ClusterMonitor {
                 raft::Notice::LostEntries { peer, acknowledged, intact }
             }
             Notice::LongMessagesLost { peer } => raft::Notice::LongMessagesLost { peer },
-            Notice::SnapshotFailed => return self.report(Event::SnapshotFailed),
+            Notice::SnapshotFailed => return self.report(E::SNAPSHOT_FAILED),
             Notice::RecoveryFailed(ref cause) => {
                 // If corruption has caused the failure, report the store's error instead, because it names
                 // the file.
@@ -240,25 +268,28 @@ impl ClusterMonitor {
             _ => return,
         };
         lock(&state.health).0.observer.on_notice(&of_raft);
-        self.report(Event::Raft(of_raft));
+        self.report(E::of_raft(of_raft));
     }
 }
 
-impl Drop for ClusterMonitor {
+impl<E> Drop for ClusterMonitor<E> {
     fn drop(&mut self) {
-        lock(&self.0.health).1.is_stopped = true;
-        let changes = lock(&self.0.changes).close();
+        lock(&self.state.health).1.is_stopped = true;
+        let changes = lock(&self.state.changes).close();
         changes.for_each(|promise| promise.complete(Err(Error::Unknown(Cause::Stopped))));
-        self.0.events.close();
+        self.events.close();
     }
 }
 
 /// A [`ClusterHandle`] whose node has not started yet.
-pub(in crate::driver) struct Unattached(Arc<State>);
+pub(in crate::driver) struct Unattached<E> {
+    state: Arc<State>,
+    events: Arc<Channel<E>>,
+}
 
-impl Unattached {
-    pub(in crate::driver) fn attach<N: Clustered>(self, handle: &Handle<Watched<N>>) -> ClusterHandle {
-        let weak = Arc::downgrade(&self.0);
+impl<E> Unattached<E> {
+    pub(in crate::driver) fn attach<N: Clustered>(self, handle: &Handle<Watched<N>>) -> ClusterHandle<E> {
+        let weak = Arc::downgrade(&self.state);
         handle.shared.peers.set_dial_rule(Arc::new(move |peer, unanswered_for| {
             weak.upgrade().is_none_or(|state| lock(&state.health).1.dials(peer, unanswered_for))
         }));
@@ -276,10 +307,11 @@ impl Unattached {
         ClusterHandle { change: Arc::new(change), ..self.attach_alone(handle) }
     }
 
-    pub(in crate::driver) fn attach_alone<Mc: Driven>(self, handle: &Handle<Mc>) -> ClusterHandle {
+    pub(in crate::driver) fn attach_alone<Mc: Driven>(self, handle: &Handle<Mc>) -> ClusterHandle<E> {
         let node = handle.clone();
         ClusterHandle {
-            state: self.0,
+            state: self.state,
+            events: self.events,
             node: Arc::new(move || Activity {
                 is_stopping: node.is_stopping(),
                 counters: Arc::clone(&node.shared.counters),
@@ -319,20 +351,20 @@ pub(in crate::driver) enum WatchedTimer<T> {
 
 impl<N: Clustered> Watched<N> {
     /// `nodes` are the addresses in the setup, including that of this node.
-    pub(in crate::driver) fn new(
+    pub(in crate::driver) fn new<E: ClusterEvent>(
         machine: N,
         nodes: BTreeMap<NodeId, Location>,
         options: &Options,
-    ) -> (Self, ClusterMonitor) {
+    ) -> (Self, ClusterMonitor<E>) {
         let raft = machine.replica().raft();
         let is_hosted = false;
         let book = AddressBook::new(raft.id(), nodes, Arc::clone(raft.membership()), is_hosted);
         let monitor = ClusterMonitor::new(options, Some(View::new(book)));
-        monitor.0.publish(machine.replica(), Time::ZERO);
+        monitor.state.publish(machine.replica(), Time::ZERO);
         if matches!(raft.role(), Role::Registering { .. }) {
-            monitor.report(Event::Registering);
+            monitor.report(E::REGISTERING);
         }
-        (Self { machine, state: Arc::clone(&monitor.0) }, monitor)
+        (Self { machine, state: Arc::clone(&monitor.state) }, monitor)
     }
 
     fn lift(effect: EffectOf<N>) -> EffectOf<Self> {

@@ -58,65 +58,24 @@ pub enum Event {
         /// The level that it needs.
         level: u32,
     },
-    /// Work cannot continue without an operator: for example, a saga has become stuck or paused. Only the leader reports it.
-    /// A crash or a change of the leader can lose the event about a saga, so also list the sagas that need an operator.
+    /// Work cannot continue without an operator: for example, a state on disk cannot be copied for a
+    /// follower.
     NeedsOperator {
         /// The key of the work.
         key: String,
-        /// A line for people, with the last errors.
+        /// A line for people, with the error.
         description: String,
     },
-    /// A step of a saga, or its compensation, has failed for the first time. The leader reports each step at most once a minute.
-    #[non_exhaustive]
-    StepFailed {
-        /// The key of the saga.
-        key: String,
-        /// A line for people, with the step and its error.
-        description: String,
-    },
-    /// The archive of ended sagas has reached 80% of its limit. Raise `max_archive_bytes`, or shorten the
-    /// retention. Each leader reports this once, and again after the archive has shrunk below 70%.
-    #[non_exhaustive]
-    ArchiveNearlyFull {
-        /// The size of the archive.
-        bytes: u64,
-        /// The value of `max_archive_bytes`.
-        max_bytes: u64,
-    },
-    /// A saga could not start, because the archive of ended sagas is full. Starts fail until the retention of
-    /// the oldest sagas has passed. It is reported as often as [`ArchiveNearlyFull`](Self::ArchiveNearlyFull).
-    #[non_exhaustive]
-    ArchiveFull {
-        /// The size of the archive.
-        bytes: u64,
-        /// The value of `max_archive_bytes`.
-        max_bytes: u64,
-    },
-    /// A step of sagas keeps failing at this leader, which would therefore transfer its leadership. It stays for
-    /// now, because a call is running that the next leader could not repeat.
-    #[non_exhaustive]
-    YieldDeferred {
-        /// A line for people, with the step and the saga of that call.
-        description: String,
-    },
-    /// The cluster comes from a disaster recovery, and holds every new saga until an operator lifts the hold. Each
-    /// node reports this once after its start.
-    SagasHeld,
 }
 
 impl Event {
-    pub(super) fn log(&self) {
+    pub(in crate::driver) fn log(&self) {
         use raft::Notice::{LongMessagesLost, LostEntries, NotRegistered, Rejected};
         match self {
             Self::SnapshotFailed
             | Self::Diverged { .. }
             | Self::Outdated { .. }
             | Self::NeedsOperator { .. }
-            | Self::StepFailed { .. }
-            | Self::ArchiveNearlyFull { .. }
-            | Self::ArchiveFull { .. }
-            | Self::YieldDeferred { .. }
-            | Self::SagasHeld
             | Self::Raft(
                 LongMessagesLost { .. } | LostEntries { .. } | NotRegistered { .. } | Rejected { .. },
             ) => {

@@ -1,7 +1,6 @@
 //! The warnings about a full archive.
 
-use quorate::driver::sagas::{Saga, Setup};
-use quorate::driver::service::Event;
+use quorate::driver::sagas::{Event, Saga, Setup};
 use tempfile::tempdir;
 
 use crate::{done, ok, outcome, refusal, stop};

@@ -42,7 +42,7 @@ fn tighten(raft: &mut raft::Config, limits: &mut Limits) {
     limits.message_bytes = CHUNK_BYTES + 2192;
 }
 
-async fn assert_limits_members(sim: Sim, cluster: &ClusterHandle) {
+async fn assert_limits_members<E>(sim: Sim, cluster: &ClusterHandle<E>) {
     sim.sleep(Duration::from_secs(10)).await;
     let address = Location::new("n:1".parse::<Endpoint>().unwrap(), "c".repeat(200)).to_bytes();
     let learner = |id| MemberChange::Add { node: NodeId(id), store: StoreId(id), address: address.clone() };

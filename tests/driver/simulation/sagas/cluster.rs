@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use quorate::driver::sagas::{Error, Failure, Filter, Refusal, Report, Saga, Sagas, Setup, Status, Step};
-use quorate::driver::service::{Condition, Event, Location};
+use quorate::driver::sagas::{
+    Error, Event, Failure, Filter, Refusal, Report, Saga, Sagas, Setup, Status, Step,
+};
+use quorate::driver::service::{Condition, Location};
 use quorate::id::NodeId;
 use quorate::raft::{self, MemberChange};
 use quorate::testing::simulation::{Fault, Sim, SimNode, SimNodes, Simulation};

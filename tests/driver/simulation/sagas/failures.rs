@@ -3,8 +3,7 @@
 use std::future::{pending, ready};
 use std::net::IpAddr;
 
-use quorate::driver::sagas::{Error, Failure, Resolution, Saga, Sagas, Setup, Status, Step, Value};
-use quorate::driver::service::Event;
+use quorate::driver::sagas::{Error, Event, Failure, Resolution, Saga, Sagas, Setup, Status, Step, Value};
 use quorate::retryable::Retryable;
 
 use super::fixture::{Log, done, eventually, needs_operator, ok, outcome, stop, twice, undone};

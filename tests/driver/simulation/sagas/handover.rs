@@ -4,8 +4,7 @@ use std::future::{pending, ready};
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate::driver::sagas::{Delay, Failure, Filter, Saga, Sagas, Setup, Status, Step};
-use quorate::driver::service::Event;
+use quorate::driver::sagas::{Delay, Event, Failure, Filter, Saga, Sagas, Setup, Status, Step};
 use quorate::id::NodeId;
 use quorate::raft::Refusal;
 use quorate::replicated::{Cause, Error};

@@ -1,7 +1,6 @@
 //! A recovered cluster: its callers, its keys, and its parents with their children.
 
-use quorate::driver::sagas::{Filter, Refusal, Report, Resolution, Saga, Sagas, Setup, Status};
-use quorate::driver::service::Event;
+use quorate::driver::sagas::{Event, Filter, Refusal, Report, Resolution, Saga, Sagas, Setup, Status};
 use quorate::id::{ClusterId, NodeId};
 
 use super::children::{cities, pass, stay, trip};
