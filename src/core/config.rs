@@ -50,3 +50,32 @@ macro_rules! __require {
 }
 #[allow(unused_imports, reason = "for the protocols, which are features")]
 pub(crate) use __require as require;
+
+/// Gives each of these private fields of a configuration a getter and a setter, under the feature `check`.
+///
+/// The fields are internal tuning, so applications do not set them. A world or a test needs small values,
+/// because it could not reach a compaction or a full queue otherwise. serde still reads and writes the fields,
+/// so a configuration file that names one keeps its meaning.
+#[allow(unused_macros, reason = "for the protocols, which are features")]
+macro_rules! tuning {
+    ($config:ty { $($field:ident / $setter:ident: $type:ty,)+ }) => {
+        /// Internal tuning, for model checks and tests. These methods may change in any release.
+        #[cfg(feature = "check")]
+        impl $config {
+            $(
+                #[doc = concat!("The value of `", stringify!($field), "`.")]
+                #[must_use]
+                pub const fn $field(&self) -> $type {
+                    self.$field
+                }
+
+                #[doc = concat!("Sets `", stringify!($field), "`.")]
+                pub const fn $setter(&mut self, value: $type) {
+                    self.$field = value;
+                }
+            )+
+        }
+    };
+}
+#[allow(unused_imports, reason = "for the protocols, which are features")]
+pub(crate) use tuning;

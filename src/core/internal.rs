@@ -100,7 +100,7 @@ pub mod wire {
 pub mod saga {
     use crate::durable::{Image, RecoverError};
     use crate::id::ClusterId;
-    use crate::saga::workflow::{Cell, Engine, Entry, Member};
+    use crate::saga::workflow::{Cell, Config, Engine, Entry, Member};
 
     pub use crate::saga::workflow::archive::ArchivePressure;
     pub use crate::saga::workflow::calls::{AfterCall, Beginning, CallTable};
@@ -123,8 +123,16 @@ pub mod saga {
         engine.retrying_sagas()
     }
 
+    pub const fn sagas_per_block(config: &mut Config) -> &mut usize {
+        &mut config.sagas_per_block
+    }
+
+    pub fn use_replicated_defaults(config: &mut Config) {
+        config.use_replicated_defaults();
+    }
+
     #[cfg(feature = "cbor")]
-    pub const fn set_adaptive_values(config: &mut crate::saga::workflow::Config) {
+    pub const fn set_adaptive_values(config: &mut Config) {
         config.has_adaptive_values = true;
     }
 }
@@ -164,12 +172,16 @@ pub mod raft {
 pub mod crdt {
     use alloc::vec::Vec;
 
-    use crate::crdt::sync::{AntiEntropy, Cell, Changes};
+    use crate::crdt::sync::{AntiEntropy, Cell, Changes, Config};
     use crate::crdt::{Crdt, DotStore, Keys};
     use crate::durable::{Identity, Record};
 
     pub fn first_records<S: DotStore>(owner: Identity, state: &Crdt<S>) -> [Record<Cell<S>, Changes<S>>; 2] {
         AntiEntropy::first_records(owner, state)
+    }
+
+    pub const fn max_unwritten(config: &Config) -> usize {
+        config.max_unwritten
     }
 
     pub fn changed_keys<S: DotStore, P: Keys>(
@@ -188,6 +200,10 @@ pub mod sharding {
     pub use crate::sharding::gate::{Affiliation, Gate, Standing};
     pub use crate::sharding::keyed::colocated;
     pub use crate::sharding::node::*;
+
+    pub const fn report_interval(timing: &Timing) -> core::time::Duration {
+        timing.report_interval
+    }
 }
 
 #[cfg(feature = "routing")]

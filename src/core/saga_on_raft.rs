@@ -83,7 +83,7 @@ impl<D: Payload + Data> Replicated for Orchestrator<D> {
 /// Level 1 lets a compensatable step be stuck, and lets `driver::sagas` store values in the adaptive encoding. Send
 /// [`Command::Tick`] after [`LevelActivated`](crate::on_raft::Notice::LevelActivated): sagas that a value has paused then continue.
 ///
-/// Level 2 moves ended sagas to an archive: see [`sagas_per_block`](workflow::Config::sagas_per_block).
+/// Level 2 moves ended sagas to an archive.
 ///
 /// Level 3 lets sagas start [children](workflow::Work::Child).
 impl Replicated for Engine {

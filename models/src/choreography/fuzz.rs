@@ -40,7 +40,7 @@ fn arbitrary_world(u: &mut Unstructured<'_>) -> Drawn<ChoreographySpec> {
         config.max_sagas = if few { 1 } else { 3 };
         if short {
             // The smallest log that the configuration allows.
-            config.max_log_entries = config.max_sagas as u64 * nodes * 2;
+            config.set_max_log_entries(config.max_sagas as u64 * nodes * 2);
         }
     }))
 }

@@ -187,8 +187,10 @@ fn concurrent(level: Level) -> (ChoreographySpec, Limits) {
 /// runs during the saga and races with crashes.
 fn long_log(level: Level) -> (ChoreographySpec, Limits) {
     let plan = Plan::on_nodes(&[(1, Compensatable, &[]), (0, Compensatable, &[0]), (1, Pivot, &[1])]);
-    let spec = saga(2, plan, &[Completed, Compensated])
-        .configured(|config| (config.max_sagas, config.max_log_entries) = (1, 4));
+    let spec = saga(2, plan, &[Completed, Compensated]).configured(|config| {
+        config.max_sagas = 1;
+        config.set_max_log_entries(4);
+    });
     (spec, Limits::faults(2, by_level(level, 1, 2, 2), by_level(level, 0, 1, 1)))
 }
 

@@ -48,7 +48,8 @@ pub(crate) fn arbitrary_config(u: &mut Unstructured<'_>) -> Drawn<Config> {
 
 /// Sets the limits so low that they are soon reached.
 pub(crate) fn set_small_limits(u: &mut Unstructured<'_>, config: &mut Config) -> Drawn<()> {
-    config.numbers_reserved = u.int_in_range(1..=3)?;
+    config.set_numbers_reserved(u.int_in_range(1..=3)?);
+    let mut journal_slack = config.journal_slack();
     pick::limits(
         u,
         [
@@ -57,9 +58,11 @@ pub(crate) fn set_small_limits(u: &mut Unstructured<'_>, config: &mut Config) ->
             &mut config.max_work_bytes,
             &mut config.max_bytes,
             &mut config.max_tombstones,
-            &mut config.journal_slack,
+            &mut journal_slack,
         ],
-    )
+    )?;
+    config.set_journal_slack(journal_slack);
+    Ok(())
 }
 
 /// Mostly one of the known transactions; otherwise one with a number near a coordinator's last.
@@ -108,6 +111,6 @@ pub(crate) const TO_ANYBODY: std::ops::RangeInclusive<u8> = 0..=9;
 /// Checks that a journal with this many needed entries was compacted.
 pub(crate) fn check_journal_length(long: u64, needed: usize, config: &Config) -> Result<(), String> {
     let kept = ENTRIES_PER_NEEDED.saturating_mul(needed);
-    let most = kept.saturating_add(config.journal_slack).saturating_add(ENTRIES_PER_STEP);
+    let most = kept.saturating_add(config.journal_slack()).saturating_add(ENTRIES_PER_STEP);
     at_most("journal entries", long, most as u64)
 }

@@ -56,8 +56,8 @@ impl CommitSpec {
             config.resend_interval = Delay::between(resend, resend * 3 / 2);
             config.max_transactions = to_usize(transactions);
             config.max_tombstones = to_usize(tombstones);
-            config.numbers_reserved = reserved;
-            config.journal_slack = to_usize(slack);
+            config.set_numbers_reserved(reserved);
+            config.set_journal_slack(to_usize(slack));
         });
         let resolutions = if has_resolutions { usize::MAX } else { 0 };
         Self { votes: votes_given, positions, resolutions, expect: EXPECT, ..spec }

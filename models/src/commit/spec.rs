@@ -106,7 +106,7 @@ impl CommitSpec {
     pub fn with_coordinators(coordinators: u64, participants: u64) -> Self {
         let nodes = coordinators.saturating_add(participants);
         let mut config = Config::new(CLUSTER, (0..nodes).map(NodeId));
-        config.numbers_reserved = 1;
+        config.set_numbers_reserved(1);
         Self {
             config: Arc::new(config),
             coordinators,

@@ -186,7 +186,7 @@ fn write_off_alone(level: Level) -> Setup {
 /// the first abort, or was never recorded.
 fn recorded(level: Level) -> Setup {
     let spec = CommitSpec::new(by_level(level, 1, 2, 2)).with_transaction(PresumedAbort);
-    let spec = spec.configured(|config| config.journal_slack = 1);
+    let spec = spec.configured(|config| config.set_journal_slack(1));
     let limits = Limits::faults(2, by_level(level, 2, 1, 2), by_level(level, 1, 0, 1));
     (CommitSpec { fails: true, expect: ENDS, ..spec }, limits)
 }
@@ -221,7 +221,10 @@ fn late(level: Level) -> Setup {
 /// the journal is compacted.
 fn two_in_a_row(participants: u64, mode: Mode) -> CommitSpec {
     let spec = CommitSpec::new(participants).with_transaction(mode).with_transaction(mode);
-    let spec = spec.configured(|config| (config.max_tombstones, config.journal_slack) = (1, 1));
+    let spec = spec.configured(|config| {
+        config.max_tombstones = 1;
+        config.set_journal_slack(1);
+    });
     CommitSpec { expect: Expect { forgets: true, ..ENDS }, ..spec }
 }
 

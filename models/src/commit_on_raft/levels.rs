@@ -118,7 +118,7 @@ pub(super) fn raft_member(me: NodeId) -> raft::Member {
     config.check_quorum = false;
     config.eager_commit = false;
     config.max_inflight_messages = 1;
-    config.max_gathered_entries = 1;
+    config.set_max_gathered_entries(1);
     raft::Member { me, config: Arc::new(config) }
 }
 

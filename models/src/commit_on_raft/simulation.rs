@@ -51,12 +51,14 @@ impl CommitOnRaftSpec {
                 (raft.pre_vote, raft.check_quorum) = (switches & 1 != 0, switches & 2 != 0);
                 raft.eager_commit = true;
                 raft.max_inflight_messages = to_usize(window);
-                (raft.max_append_entries, raft.max_gathered_entries) = (1024, 1024);
+                raft.max_append_entries = 1024;
+                raft.set_max_gathered_entries(1024);
                 (commit.vote_timeout, commit.prepare_timeout) =
                     (Delay::exactly(patience), Delay::exactly(patience / 2));
                 commit.resend_interval = Delay::between(patience / 4, patience / 2);
-                commit.numbers_reserved = reserved;
-                (commit.max_tombstones, commit.journal_slack) = (to_usize(tombstones), to_usize(slack));
+                commit.set_numbers_reserved(reserved);
+                commit.max_tombstones = to_usize(tombstones);
+                commit.set_journal_slack(to_usize(slack));
             },
         )
     }

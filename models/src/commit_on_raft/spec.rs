@@ -75,7 +75,9 @@ impl CommitOnRaftSpec {
             (replicas..replicas.saturating_add(participants)).map(NodeId).collect();
         let mut raft = raft::Config::new(CLUSTER, names.iter().copied());
         (raft.pre_vote, raft.check_quorum, raft.eager_commit) = (false, false, false);
-        (raft.max_inflight_messages, raft.max_append_entries, raft.max_gathered_entries) = (2, 2, 1);
+        raft.max_inflight_messages = 2;
+        raft.max_append_entries = 2;
+        raft.set_max_gathered_entries(1);
         let commit = commit::Config::new(CLUSTER, participants.iter().copied().chain([COORDINATOR]));
         Self {
             raft: Arc::new(raft),
@@ -157,7 +159,7 @@ impl Spec for CommitOnRaftSpec {
             let mut replica = Member::new(raft, COORDINATOR, member(COORDINATOR));
             replica.compact_after_bytes = self.compact_after_bytes;
             if self.is_misconfigured(node) {
-                Arc::make_mut(&mut replica.machine.config).numbers_reserved = 0;
+                Arc::make_mut(&mut replica.machine.config).set_numbers_reserved(0);
             }
             Either::Left(replica)
         } else {

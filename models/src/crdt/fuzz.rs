@@ -157,13 +157,14 @@ fn spec(u: &mut Unstructured<'_>) -> Drawn<CrdtSpec> {
     let spec = if entries % 2 == 0 && !retires { spec.with_long_past() } else { spec };
     Ok(CrdtSpec { retires, ..spec }.configured(|config| {
         if collects {
-            (config.collect_after_events, config.prune_after_epochs) = (1, 1);
+            config.set_collect_after_events(1);
+            config.prune_after_epochs = 1;
         }
-        config.resend_after_intervals = u32::from(unwritten % 2 == 0);
+        config.set_resend_after_intervals(u32::from(unwritten % 2 == 0));
         config.fan_out = recent;
-        config.max_recent_deltas = recent;
-        config.max_log_entries = entries;
-        config.max_unwritten = unwritten;
+        config.set_max_recent_deltas(recent);
+        config.set_max_log_entries(entries);
+        config.set_max_unwritten(unwritten);
     }))
 }
 

@@ -212,7 +212,7 @@ pub(super) fn all(spec: &CrdtSpec) -> Vec<Property<CrdtSpec>> {
         all.push(Property::observed(STATE_OF_EVENTS));
         all.push(Property::observed(CAUSAL_ORDER).with_premise(has_causes));
     }
-    all.extend((spec.config.resend_after_intervals > 0).then(|| Property::observed(SENT_ONCE)));
+    all.extend((spec.config.resend_after_intervals() > 0).then(|| Property::observed(SENT_ONCE)));
     if spec.relays() && !spec.retires && spec.config.prune_after_epochs == usize::MAX {
         all.push(Property::always(REPORTS_TRUE, reports_are_true));
     }
@@ -286,7 +286,7 @@ pub(super) fn observe(
     }
     check_claims(spec, seen)?;
     inform(seen, history)?;
-    if spec.config.resend_after_intervals > 0 {
+    if spec.config.resend_after_intervals() > 0 {
         count_patches(seen, history)?;
     }
     // If the state has not changed, we have already checked it in an earlier step.

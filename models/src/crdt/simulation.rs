@@ -41,17 +41,18 @@ impl CrdtSpec {
         let fan_out = to_usize(of(&[1, 2, 8, 8]));
         spec.configured(|config| {
             config.fan_out = fan_out;
-            config.resend_after_intervals = resend;
+            config.set_resend_after_intervals(resend);
             if discards {
-                config.discard_after_prunings = 1;
+                config.set_discard_after_prunings(1);
             }
             if collects {
-                (config.collect_after_events, config.prune_after_epochs) = (events, to_usize(epochs));
+                config.set_collect_after_events(events);
+                config.prune_after_epochs = to_usize(epochs);
             }
             config.sync_interval = Delay::between(least, least + least * spread / 10);
-            config.max_recent_deltas = to_usize(recent);
-            config.max_log_entries = entries;
-            config.max_unwritten = to_usize(unwritten);
+            config.set_max_recent_deltas(to_usize(recent));
+            config.set_max_log_entries(entries);
+            config.set_max_unwritten(to_usize(unwritten));
         })
     }
 }

@@ -58,13 +58,15 @@ impl CrdtSpec {
     #[must_use]
     pub fn new(replicas: u64) -> Self {
         let mut config = Config::new(ClusterId(1), (0..replicas).map(NodeId));
-        (config.collect_after_events, config.prune_after_epochs) = (u64::MAX, usize::MAX);
+        config.set_collect_after_events(u64::MAX);
+        config.prune_after_epochs = usize::MAX;
         // Disable the second comparison of digests after a start. The checker has no bound on message delays,
         // and the second comparison would mask bugs in the first.
         config.max_message_delay = None;
         // Disable flow control: an ignored request is the same as a lost message, which every world has
         // anyway. Never discard the log after a pruning, because we model a backup as a prefix of the log.
-        (config.resend_after_intervals, config.discard_after_prunings) = (0, u32::MAX);
+        config.set_resend_after_intervals(0);
+        config.set_discard_after_prunings(u32::MAX);
         Self {
             config: Arc::new(config),
             ops: Default::default(),
@@ -90,7 +92,7 @@ impl CrdtSpec {
 
     /// Whether tombstones are collected or epochs pruned.
     pub(super) fn collects(&self) -> bool {
-        self.config.collect_after_events < u64::MAX || self.config.prune_after_epochs < usize::MAX
+        self.config.collect_after_events() < u64::MAX || self.config.prune_after_epochs < usize::MAX
     }
 
     /// Whether changes travel along a tree.
@@ -226,7 +228,7 @@ impl Spec for CrdtSpec {
     /// A codec makes long messages travel in chunks. Provide one only with flow control, which chunks need,
     /// and without garbage collection, whose properties must inspect whole messages.
     fn codec(&self) -> Option<Codec<Message<Store>>> {
-        (self.config.resend_after_intervals > 1 && !self.collects()).then(|| Codec::wire(MESSAGE_BYTES))
+        (self.config.resend_after_intervals() > 1 && !self.collects()).then(|| Codec::wire(MESSAGE_BYTES))
     }
 
     /// Normally a run that wrote nothing can share its epoch with the next run. With chunks it cannot,

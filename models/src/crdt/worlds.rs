@@ -65,8 +65,8 @@ fn three_replicas(level: Level) -> (CrdtSpec, Limits) {
 /// are compacted all the time.
 pub(crate) fn patches(level: Level) -> (CrdtSpec, Limits) {
     let spec = CrdtSpec::new(2).with_ops(&[Op::Write(0, 0), Op::Delete(0)]).configured(|config| {
-        config.max_recent_deltas = 1;
-        config.max_log_entries = 1;
+        config.set_max_recent_deltas(1);
+        config.set_max_log_entries(1);
     });
     (spec, limits(2, by_level(level, 0, 1, 1), 0, by_level(level, 2, 2, 3)))
 }
@@ -90,7 +90,7 @@ fn lost_disks(level: Level) -> (CrdtSpec, Limits) {
 fn tombstones(level: Level) -> (CrdtSpec, Limits) {
     let spec = CrdtSpec { ops: [vec![Op::Remove(0)], vec![Op::Add(0)]], ..CrdtSpec::new(2) };
     (
-        spec.configured(|config| config.collect_after_events = 1),
+        spec.configured(|config| config.set_collect_after_events(1)),
         limits(1, by_level(level, 0, 1, 1), by_level(level, 0, 0, 1), 3),
     )
 }
@@ -139,8 +139,10 @@ fn sole_backup(level: Level) -> (CrdtSpec, Limits) {
 /// Flow control is on and no deltas are cached, so every request needs a patch. A repeated request must not
 /// cause a second one.
 fn lagging(level: Level) -> (CrdtSpec, Limits) {
-    let spec = CrdtSpec::new(2)
-        .configured(|config| (config.max_recent_deltas, config.resend_after_intervals) = (0, 1));
+    let spec = CrdtSpec::new(2).configured(|config| {
+        config.set_max_recent_deltas(0);
+        config.set_resend_after_intervals(1);
+    });
     (spec, limits(2, 0, 0, by_level(level, 1, 2, 2)))
 }
 

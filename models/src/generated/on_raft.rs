@@ -16,7 +16,7 @@ pub(super) fn vary<F>(member: &mut Member<F>, dice: &mut Dice) {
     raft.eager_commit = dice.one_in(2);
     raft.trailing_entries = dice.pick(&[0, 2, 50]);
     raft.max_append_entries = dice.pick(&[1, 3, 64]);
-    raft.max_gathered_entries = dice.pick(&[1, 64]);
+    raft.set_max_gathered_entries(dice.pick(&[1, 64]));
     raft.max_inflight_messages = dice.pick(&[1, 16]);
     raft.max_cached_entries = dice.pick(&[4, 4096]);
     raft.max_uncommitted_bytes = dice.pick(&[2000, 1 << 20]);

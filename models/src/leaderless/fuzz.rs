@@ -82,7 +82,8 @@ impl Subject for OneMember {
     fn arbitrary(u: &mut Unstructured<'_>) -> Drawn<Self> {
         let mut config = Config::new(ClusterId(1), (0..u.int_in_range(1..=3)?).map(NodeId));
         pick::limits(u, [&mut config.max_operations, &mut config.max_keys])?;
-        (config.log_slack_bytes, config.timeout) = (*u.choose(&[0, 200])?, 2 * config.retry_interval);
+        config.set_log_slack_bytes(*u.choose(&[0, 200])?);
+        config.timeout = 2 * config.retry_interval;
         config.max_backlog_bytes = *u.choose(&[1000, 1 << 20])?;
         Ok(Self(Arc::new(config)))
     }

@@ -35,7 +35,7 @@ impl LeaderlessSpec {
         config.max_keys = to_usize(of(&[2, 64, 64]));
         config.max_entry_bytes = to_usize(of(&[9, 1000]));
         config.max_backlog_bytes = of(&[2000, 1 << 20]);
-        config.log_slack_bytes = of(&[0, 500]);
+        config.set_log_slack_bytes(of(&[0, 500]));
         Self {
             claims: config.quorums.consistency,
             mistaken: config.quorums.members.clone(),

@@ -95,7 +95,7 @@ fn crashes(level: Level) -> Setup {
 
 fn deletes(level: Level) -> Setup {
     let mut spec = LeaderlessSpec::new(3, &[&[(0, Put)], &[(0, Delete)], &[(2, Get)]]);
-    Arc::make_mut(&mut spec.config).log_slack_bytes = 0;
+    Arc::make_mut(&mut spec.config).set_log_slack_bytes(0);
     (spec, Limits::faults(by_level(level, 2, 3, 4), 1, 0))
 }
 

@@ -51,7 +51,7 @@ impl Protocol for TwoPhase {
 
     fn recover(me: NodeId, disk: &DiskOf<Self>) -> Result<Self::Node, RecoverError> {
         let mut config = commit::Config::new(CLUSTER, [COORDINATOR, ALICE]);
-        config.numbers_reserved = 1;
+        config.set_numbers_reserved(1);
         let member = commit::Member { me, config: Arc::new(config) };
         Recover::recover(
             if me == COORDINATOR { Either::Left(member) } else { Either::Right(member) },
@@ -97,7 +97,7 @@ impl Protocol for Tcc {
 
     fn recover(me: NodeId, disk: &DiskOf<Self>) -> Result<Self::Node, RecoverError> {
         let mut config = tcc::Config::new(CLUSTER, [COORDINATOR, ALICE]);
-        config.commit.numbers_reserved = 1;
+        config.commit.set_numbers_reserved(1);
         let member = tcc::Member { me, config: Arc::new(config) };
         Recover::recover(
             if me == COORDINATOR { Either::Left(member) } else { Either::Right(member) },
@@ -147,7 +147,7 @@ impl Protocol for PaxosCommit {
 
     fn recover(me: NodeId, disk: &DiskOf<Self>) -> Result<Self::Node, RecoverError> {
         let mut config = paxos::Config::new(CLUSTER, [COORDINATOR], [ACCEPTOR], [ALICE]);
-        config.commit.numbers_reserved = 1;
+        config.commit.set_numbers_reserved(1);
         let member = paxos::Member { me, config: Arc::new(config) };
         let role = match me {
             COORDINATOR => Either::Left(member),

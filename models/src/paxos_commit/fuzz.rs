@@ -38,7 +38,7 @@ fn arbitrary_world(u: &mut Unstructured<'_>) -> Drawn<PaxosCommitSpec> {
     let on = |bit: u8| limits >> bit & 1 == 1;
     spec = if on(0) { spec.with_quorum_asked_first() } else { spec };
     Ok(spec.configured(|config| {
-        config.commit.journal_slack = if on(1) { 1 } else { 64 };
-        config.commit.numbers_reserved = if on(2) { 3 } else { 1 };
+        config.commit.set_journal_slack(if on(1) { 1 } else { 64 });
+        config.commit.set_numbers_reserved(if on(2) { 3 } else { 1 });
     }))
 }

@@ -67,7 +67,7 @@ impl PaxosCommitSpec {
         let behind = leaders + acceptors;
         let mut config =
             Config::new(CLUSTER, names(0, leaders), names(leaders, acceptors), names(behind, managers));
-        config.commit.numbers_reserved = 1;
+        config.commit.set_numbers_reserved(1);
         let ranks = config.leaders.len();
         let mut transactions_per_leader = vec![0; ranks];
         transactions_per_leader.iter_mut().take(1).for_each(|many| *many = 1);

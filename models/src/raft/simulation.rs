@@ -72,7 +72,7 @@ impl RaftSpec {
             config.eager_commit = switches & 4 != 0;
             config.max_cached_entries = to_usize(cached);
             config.max_append_entries = to_usize(appended);
-            config.max_gathered_entries = config.max_append_entries;
+            config.set_max_gathered_entries(config.max_append_entries);
             config.max_inflight_messages = to_usize(window);
             config.max_uncommitted_entries = to_usize(uncommitted);
             config.trailing_entries = trailing;

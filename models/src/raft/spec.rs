@@ -132,7 +132,7 @@ impl<A: Application> RaftSpec<A> {
         config.max_append_entries = 2;
         // Turn off batching, which would add a step to each proposal and enlarge every world. The world
         // `gathering` covers it.
-        config.max_gathered_entries = 1;
+        config.set_max_gathered_entries(1);
         Self {
             application,
             config: Arc::new(config),

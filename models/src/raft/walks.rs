@@ -52,7 +52,7 @@ impl Swarm {
             config.eager_commit = self.eager_commit;
             config.max_cached_entries = if self.small_cache { 1 } else { 64 };
             config.max_append_entries = if self.small_appends { 1 } else { 3 };
-            config.max_gathered_entries = config.max_append_entries;
+            config.set_max_gathered_entries(config.max_append_entries);
             config.max_inflight_messages = if self.small_window { 1 } else { 4 };
         })
     }

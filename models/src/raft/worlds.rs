@@ -208,7 +208,7 @@ fn five_nodes(level: Level) -> (RaftSpec, Limits) {
 fn alone(level: Level) -> (RaftSpec, Limits) {
     let expect = Expect { reelects: true, ..COMMITS };
     let spec = RaftSpec { expect, ..RaftSpec::new(1, by_level(level, 3, 4, 5)) }
-        .configured(|config| config.max_gathered_entries = 2);
+        .configured(|config| config.set_max_gathered_entries(2));
     (spec, limits(2, by_level(level, 3, 4, 5), 0, by_level(level, 3, 4, 5)))
 }
 
@@ -217,7 +217,7 @@ fn alone(level: Level) -> (RaftSpec, Limits) {
 fn gathering(level: Level) -> (RaftSpec, Limits) {
     let expect = Expect { reelects: true, ..COMMITS };
     let spec = RaftSpec { expect, starts_with_leader: true, ..RaftSpec::new(2, 2) };
-    let spec = without_heartbeats(spec, level).configured(|config| config.max_gathered_entries = 2);
+    let spec = without_heartbeats(spec, level).configured(|config| config.set_max_gathered_entries(2));
     (spec, limits(2, by_level(level, 0, 1, 1), by_level(level, 0, 0, 1), 3))
 }
 

@@ -497,7 +497,7 @@ impl History {
                     // With `LOG_TIME` for the first advance of each leader: no timeout ends a millisecond early.
                     // A gathered entry is appended later than its time was read.
                     let passed = clock.advanced.replace(now).map(|before| now.since(before).as_nanos());
-                    let passed = passed.filter(|_| spec.config.raft.max_gathered_entries == 1);
+                    let passed = passed.filter(|_| spec.config.raft.max_gathered_entries() == 1);
                     ensure(
                         passed.is_none_or(|ns| u128::from(*elapsed_ms) <= ns.div_ceil(1_000_000)),
                         NOT_EARLY,

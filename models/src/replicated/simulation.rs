@@ -22,7 +22,7 @@ impl ReplicatedSpec {
             let raft = &mut config.raft;
             (raft.pre_vote, raft.check_quorum) = (any(&[0, 1]) == 1, any(&[0, 1]) == 1);
             raft.max_inflight_messages = size(any(&[2, 64]));
-            raft.max_gathered_entries = size(any(&[1, 1024]));
+            raft.set_max_gathered_entries(size(any(&[1, 1024])));
             raft.max_uncommitted_entries = size(any(&[4, 1024]));
             raft.max_cached_entries = size(any(&[4, 1024]));
             raft.max_chunk_bytes = size(any(&[100, 4096]));

@@ -99,7 +99,9 @@ impl ReplicatedSpec {
     pub(super) fn new(nodes: u64) -> Self {
         let mut raft = raft::Config::new(ClusterId(1), (0..nodes).map(NodeId));
         (raft.pre_vote, raft.check_quorum) = (false, false);
-        (raft.max_inflight_messages, raft.max_gathered_entries, raft.trailing_entries) = (1, 1, 0);
+        raft.max_inflight_messages = 1;
+        raft.set_max_gathered_entries(1);
+        raft.trailing_entries = 0;
         let mut config = Config::new(raft);
         (config.retry_interval, config.request_timeout) = (Duration::from_secs(1), Duration::from_secs(2));
         (config.sessions.timeout_ms, config.sessions.max_responses, config.max_version) = (1, 2, 0);

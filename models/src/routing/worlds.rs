@@ -130,7 +130,9 @@ fn busy(strategy: Strategy, level: Level) -> (RoutingSpec, Limits) {
 fn calls(strategy: Strategy, picks: u64, unit: Duration) -> balancer::Setup {
     let mut config = routing::balancer::Config::default();
     (config.strategy, config.max_in_flight, config.max_load_percent) = (strategy, 4, Some(100));
-    (config.half_life, config.failure_latency, config.hang_after) = (unit, unit, Some(unit));
+    config.set_half_life(unit);
+    config.set_failure_latency(unit);
+    config.hang_after = Some(unit);
     config.health = groups([1, 1, 1], &[], unit).config;
     let all = [("a", 2), ("b", 1), ("c", 1)].map(|(name, weight)| Endpoint::new(name).weight(weight));
     balancer::Setup {

@@ -264,8 +264,8 @@ impl Spec for SagaSpec {
         history: &History,
     ) -> Option<(Node<Self>, History)> {
         let short = |most: u64| most < 1 << 16;
-        let shortened = self.configs_by_epoch.iter().any(|config| short(config.max_log_entries))
-            || self.service_configs.iter().any(|config| short(config.max_log_entries));
+        let shortened = self.configs_by_epoch.iter().any(|config| short(config.max_log_entries()))
+            || self.service_configs.iter().any(|config| short(config.max_log_entries()));
         if shortened {
             return None;
         }

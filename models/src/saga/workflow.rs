@@ -141,7 +141,7 @@ impl WorkflowSpec {
         let mut config = Config::new(ClusterId(1), vec![plan], 7);
         config.retention = self.retention.unwrap_or(config.retention);
         (config.max_restarts, config.max_calls) = (self.max_restarts, self.max_calls);
-        config.log_entries_per_saga = u64::from(self.long_log);
+        config.set_log_entries_per_saga(u64::from(self.long_log));
         Ok(Member { me: NodeId(0), config: Arc::new(config) })
     }
 }

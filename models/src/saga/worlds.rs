@@ -160,8 +160,10 @@ fn subsaga(level: Level) -> (SagaSpec, Limits) {
 /// with crashes.
 fn long_log(level: Level) -> (SagaSpec, Limits) {
     let plan = Plan::chain(&[Compensatable, Pivot]).with_attempts(1, by_level(level, 1, 2, 2));
-    let spec =
-        saga(plan, &[Completed]).configured(|config| (config.max_sagas, config.max_log_entries) = (1, 2));
+    let spec = saga(plan, &[Completed]).configured(|config| {
+        config.max_sagas = 1;
+        config.set_max_log_entries(2);
+    });
     (spec, single_node_limits(by_level(level, 2, 2, 3)))
 }
 

@@ -45,8 +45,8 @@ impl TccSpec {
             config.commit.resend_interval = Delay::between(resend, resend * 3 / 2);
             config.commit.max_transactions = to_usize(transactions);
             config.commit.max_tombstones = to_usize(tombstones);
-            config.commit.numbers_reserved = reserved;
-            config.commit.journal_slack = to_usize(slack);
+            config.commit.set_numbers_reserved(reserved);
+            config.commit.set_journal_slack(to_usize(slack));
             config.retry_interval = Delay::between(retry, retry * 3 / 2);
             config.max_attempts = u16::try_from(attempts).unwrap_or(u16::MAX);
             config.reservation_timeout = (lapse > 0).then(|| Delay::exactly(votes * to_u32(lapse)));

@@ -51,8 +51,8 @@ impl TccSpec {
     #[must_use]
     pub fn new(services: u64, transactions: usize) -> Self {
         let mut config = Config::new(ClusterId(1), (0..=services).map(NodeId));
-        config.commit.numbers_reserved = 1;
-        config.commit.journal_slack = 1;
+        config.commit.set_numbers_reserved(1);
+        config.commit.set_journal_slack(1);
         config.max_attempts = 1;
         let config = Arc::new(config);
         Self { config, services, transactions, refuses: true, fails: false, operates: false }

@@ -7,7 +7,7 @@ use super::coordinator::Refusal;
 use super::ids::find_by_number;
 use crate::Payload;
 pub use crate::config::ConfigError;
-use crate::config::require;
+use crate::config::{require, tuning};
 use crate::durable::{Journal, Limits};
 use crate::id::{ClusterId, NodeId};
 use crate::machine::room::{NUMBER_BYTES, payload_bytes, payload_room};
@@ -55,10 +55,12 @@ pub struct Config {
     /// outcome, and if it does, until an operator [forgets](super::participant::Request::Forget) it.
     pub max_tombstones: usize,
     /// How many transaction numbers a coordinator reserves with one durable record.
-    pub numbers_reserved: u64,
+    #[cfg_attr(feature = "serde", serde(default = "numbers_reserved"))]
+    pub(crate) numbers_reserved: u64,
     /// The journal is compacted so that it holds at most about five times the entries that are still needed,
     /// plus this many.
-    pub journal_slack: usize,
+    #[cfg_attr(feature = "serde", serde(default = "journal_slack"))]
+    pub(crate) journal_slack: usize,
     /// Whether a participant runs in a `hosted::Host`, whose scan reports and aborts leftover work itself (see
     /// `participant/leftover.rs`).
     #[cfg_attr(feature = "serde", serde(skip))]
@@ -69,6 +71,19 @@ pub struct Config {
     #[cfg_attr(feature = "serde", serde(skip))]
     #[cfg_attr(feature = "arbitrary", arbitrary(default))]
     pub(crate) max_record_bytes: Option<usize>,
+}
+
+tuning!(Config {
+    numbers_reserved / set_numbers_reserved: u64,
+    journal_slack / set_journal_slack: usize,
+});
+
+const fn numbers_reserved() -> u64 {
+    1024
+}
+
+const fn journal_slack() -> usize {
+    256
 }
 
 impl Config {
@@ -91,8 +106,8 @@ impl Config {
             max_work_bytes: 1 << 20,
             max_bytes: 64 << 20,
             max_tombstones: 1024,
-            numbers_reserved: 1024,
-            journal_slack: 256,
+            numbers_reserved: numbers_reserved(),
+            journal_slack: journal_slack(),
             is_hosted: false,
             max_record_bytes: None,
         }

@@ -17,7 +17,7 @@ pub enum Refusal {
     InsufficientRights,
     /// A grow-only set removes nothing, and a two-phase set never adds again what was removed.
     Final,
-    /// [`max_unwritten`](super::sync::Config::max_unwritten) changes wait for the disk.
+    /// 65,536 changes wait for the disk.
     Full,
     /// The node to retire was never a replica.
     UnknownReplica,

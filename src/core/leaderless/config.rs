@@ -4,7 +4,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::config::{ConfigError, require};
+use crate::config::{ConfigError, require, tuning};
 use crate::id::{ClusterId, NodeId};
 use crate::quorum::{MAX_NODES, majority};
 
@@ -73,7 +73,8 @@ pub struct Config {
     /// [`Error::DiskBehind`](super::Error::DiskBehind). `u64::MAX` turns the limit off. Default: 64 MiB.
     pub max_backlog_bytes: u64,
     /// The log is compacted when it exceeds twice its live entries by this much. Default: 4 MiB.
-    pub log_slack_bytes: u64,
+    #[cfg_attr(feature = "serde", serde(default = "log_slack_bytes"))]
+    pub(crate) log_slack_bytes: u64,
     /// Unanswered messages are repeated after this time, then ever more rarely. Each MiB in open operations delays the first
     /// repetition by this time, until half of the timeout has passed. Default: 100 ms.
     ///
@@ -84,6 +85,14 @@ pub struct Config {
     ///
     /// The time includes any wait in this node's queue under [overload](super#overload).
     pub timeout: Duration,
+}
+
+tuning!(Config {
+    log_slack_bytes / set_log_slack_bytes: u64,
+});
+
+const fn log_slack_bytes() -> u64 {
+    4 << 20
 }
 
 impl Config {
@@ -101,7 +110,7 @@ impl Config {
             max_keys: 1_000_000,
             max_stored_bytes: 1 << 30,
             max_backlog_bytes: 64 << 20,
-            log_slack_bytes: 4 << 20,
+            log_slack_bytes: log_slack_bytes(),
             retry_interval: Duration::from_millis(100),
             timeout: Duration::from_secs(5),
         }

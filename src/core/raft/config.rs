@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 pub use crate::config::ConfigError;
-use crate::config::require;
+use crate::config::{require, tuning};
 use crate::id::{ClusterId, NodeId};
 use crate::quorum::{MAX_NODES, majority};
 use crate::time::Delay;
@@ -60,7 +60,8 @@ pub struct Config {
     pub max_append_entries: usize,
     /// The most commands that wait in a leader while disks and followers are busy, to be appended together. With 1, each proposal
     /// is appended at once.
-    pub max_gathered_entries: usize,
+    #[cfg_attr(feature = "serde", serde(default = "default_max_gathered_entries"))]
+    pub(crate) max_gathered_entries: usize,
     /// The most unacknowledged append messages to one follower. It limits the chunks of a snapshot too, of which at most 8 are
     /// unacknowledged.
     pub max_inflight_messages: usize,
@@ -118,6 +119,14 @@ pub struct Config {
     transport_bytes: Option<usize>,
 }
 
+tuning!(Config {
+    max_gathered_entries / set_max_gathered_entries: usize,
+});
+
+const fn default_max_gathered_entries() -> usize {
+    1024
+}
+
 const fn default_trailing_bytes() -> usize {
     32 << 20
 }
@@ -145,7 +154,7 @@ impl Config {
             max_command_bytes: 1 << 20,
             max_append_bytes: 1 << 20,
             max_append_entries: 1024,
-            max_gathered_entries: 1024,
+            max_gathered_entries: default_max_gathered_entries(),
             max_inflight_messages: 256,
             max_inflight_bytes: 16 << 20,
             max_uncommitted_entries: 1 << 16,

@@ -226,7 +226,7 @@ impl<D: Payload> Machine for Participant<D> {
             Input::Timer(Timer::Deadline { saga }) => self.on_deadline(saga, cx),
             Input::Request(request) => self.on_request(request, cx),
         }
-        let limits = Limits::hard(self.config.max_log_entries);
+        let limits = Limits::hard(self.config.log_limit());
         compact(self, |machine| &mut machine.journal, limits, Self::copy, cx);
     }
 }

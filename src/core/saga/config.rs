@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::{Definition, DefinitionId, Epoch, Version};
 pub use crate::config::ConfigError;
-use crate::config::require;
+use crate::config::{require, tuning};
 use crate::id::ClusterId;
 
 /// The node id of an orchestrator, and its configuration. A process that takes over the orchestrator's sagas
@@ -28,7 +28,16 @@ pub struct Config {
     /// The largest input, in bytes. It must also fit into a message to a service, and on Raft into a command.
     pub max_input_bytes: usize,
     /// The most entries in the log; at least twice [`Self::max_sagas`].
-    pub max_log_entries: u64,
+    #[cfg_attr(feature = "serde", serde(default = "max_log_entries"))]
+    pub(crate) max_log_entries: u64,
+}
+
+tuning!(Config {
+    max_log_entries / set_max_log_entries: u64,
+});
+
+const fn max_log_entries() -> u64 {
+    1 << 16
 }
 
 impl Config {
@@ -44,7 +53,7 @@ impl Config {
             min_epoch: Epoch(1),
             max_sagas: 1024,
             max_input_bytes: 1 << 16,
-            max_log_entries: 1 << 16,
+            max_log_entries: max_log_entries(),
         }
     }
 
@@ -56,13 +65,23 @@ impl Config {
         let sorted = self.definitions.is_sorted_by(|a, b| id_and_version(a) < id_and_version(b));
         require!(sorted, "definitions", "must be ascending by id and version, without duplicates");
         require!(self.max_sagas > 0, "max_sagas", "is 0, but must be at least 1");
-        let least = (self.max_sagas as u64).saturating_mul(2);
-        require!(
-            self.max_log_entries >= least,
-            "max_log_entries",
-            "must be at least {least}, twice max_sagas"
-        );
+        let least = self.least_log_entries();
+        require!(self.log_limit() >= least, "max_log_entries", "must be at least {least}, twice max_sagas");
         Ok(())
+    }
+
+    /// The most entries in the log. Applications cannot raise `max_log_entries`, so its default grows with
+    /// `max_sagas`.
+    pub(super) fn log_limit(&self) -> u64 {
+        if self.max_log_entries == max_log_entries() {
+            self.max_log_entries.max(self.least_log_entries())
+        } else {
+            self.max_log_entries
+        }
+    }
+
+    const fn least_log_entries(&self) -> u64 {
+        (self.max_sagas as u64).saturating_mul(2)
     }
 }
 

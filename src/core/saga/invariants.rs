@@ -20,7 +20,7 @@ impl<D: Payload> Orchestrator<D> {
             return Err("an executor is superseded by an earlier epoch, or before it started");
         }
         let limited = self.sagas.len() <= self.config.max_sagas;
-        if self.begun && limited && self.log_entries() > self.config.max_log_entries {
+        if self.begun && limited && self.log_entries() > self.config.log_limit() {
             return Err("the log is longer than its limit");
         }
         self.sagas.iter().try_for_each(|(id, saga)| self.check_saga(*id, saga))?;

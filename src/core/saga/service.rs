@@ -235,7 +235,7 @@ impl<D: Payload> Machine for Service<D> {
             Input::Timer(never) => match never {},
             Input::Request(request) => self.on_request(request, cx),
         }
-        let limits = Limits::hard(self.config.max_log_entries);
+        let limits = Limits::hard(self.config.log_limit());
         compact(self, |machine| &mut machine.journal, limits, Self::copy, cx);
     }
 }

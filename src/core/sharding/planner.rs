@@ -18,6 +18,7 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{Change, Layout, Partitioning, Shard};
+use crate::config::tuning;
 use crate::id::{GroupId, NodeId};
 pub(super) use outlook::Outlook;
 use placement::Placement;
@@ -118,10 +119,14 @@ pub struct Goals {
     /// A heavier shard is always split. The default is 64 MiB.
     pub max_shard_weight: u64,
     /// The weight of an empty hash slot, so that a cluster without data spreads its slots too. The default is 1 KiB.
-    pub slot_weight: u64,
+    pub(crate) slot_weight: u64,
     /// The most moves in flight in the cluster, by default 64. With 0, nothing moves.
     pub max_moves: usize,
 }
+
+tuning!(Goals {
+    slot_weight / set_slot_weight: u64,
+});
 
 impl Default for Goals {
     fn default() -> Self {

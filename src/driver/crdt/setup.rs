@@ -43,7 +43,7 @@ pub struct Setup {
     /// The runtime, TLS, and the limits of the driver.
     pub options: Options,
     /// The most keys that wait for one subscriber: 4,096 by default. Beyond that, it receives [`Update::Missed`](super::Update::Missed).
-    pub max_pending_keys: usize,
+    max_pending_keys: usize,
     own: OwnAddress,
 }
 
@@ -64,6 +64,19 @@ impl Setup {
     }
 
     network_methods!();
+
+    /// The most keys that wait for one subscriber. This is internal tuning, for tests.
+    #[cfg(feature = "check")]
+    #[must_use]
+    pub const fn max_pending_keys(&self) -> usize {
+        self.max_pending_keys
+    }
+
+    /// Sets [`max_pending_keys`](Self::max_pending_keys).
+    #[cfg(feature = "check")]
+    pub const fn set_max_pending_keys(&mut self, value: usize) {
+        self.max_pending_keys = value;
+    }
 
     /// Opens the [`WalStore`] in `directory`, and starts the node. Blocks while it reads the store. Creates an empty one if there
     /// is none: the other replicas then send what they have. Migrates an old store as [`WalStore::open`] does.
@@ -110,7 +123,8 @@ impl Setup {
         self.listen()?;
         let fingerprint = store.directory().map(|directory| Fingerprint::check(directory, &self.options));
         let fingerprint = fingerprint.transpose().map_err(StartError::Store)?;
-        let max_callers = self.options.limits.requests.saturating_add(self.config.max_unwritten);
+        let max_callers =
+            self.options.limits.requests.saturating_add(crate::internal::crdt::max_unwritten(&self.config));
         let member = Member { me: self.options.identity.node, config: Arc::new(self.config) };
         let machine = AntiEntropy::<S>::recover(Incarnation { member, epoch: Epoch::random() }, &store, 0)?;
         let hub = Arc::new(Hub::new(&machine, max_callers));

@@ -17,7 +17,7 @@ use crate::driver::runtime::monitor::{Monitor, block_for, block_on};
 pub enum Update<K> {
     /// These keys were inserted, changed or removed: each once, in ascending order. A key [may read as before](Crdt::join_reporting).
     Changed(Vec<K>),
-    /// More than [`max_pending_keys`](super::Setup::max_pending_keys) keys have changed. Read everything again.
+    /// More than 4,096 keys have changed. Read everything again.
     Missed {
         /// The changes whose keys are not reported. Those that arrived together from another node count as one.
         changes: u64,

@@ -25,7 +25,7 @@ pub struct Limits {
     /// messages and requests wait until the application has caught up to half.
     pub notices: usize,
     /// The maximum number of records in one batch.
-    pub batch_records: usize,
+    pub(in crate::driver) batch_records: usize,
     /// The maximum size of the entries that one load returns, in encoded bytes. A single entry may be longer.
     pub load_bytes: usize,
     /// The pause between two scrubs, each of which reads the whole store to find damage. The first begins a minute after the start,
@@ -34,7 +34,7 @@ pub struct Limits {
     /// How fast a scrub reads. 0 switches scrubs off.
     pub scrub_bytes_per_second: u64,
     /// The number of bytes to gather for one write to a connection.
-    pub write_bytes: usize,
+    pub(in crate::driver) write_bytes: usize,
     /// The maximum number of open incoming connections. A peer opens one, and another for urgent messages.
     pub connections: usize,
     /// The maximum number of incoming connections that have not yet delivered a valid frame of a peer. At this limit, or at

@@ -19,7 +19,7 @@ pub enum Error {
     /// The awaited saga is stuck or paused. Resolve that, and wait again.
     NeedsOperator(Report),
     /// No leader of the replicated store was reached within `Setup::request_timeout`. Or this node does not lead, and does not
-    /// forward requests: because of `Setup::forwards_requests`, or because a member runs an earlier release.
+    /// forward requests, because the cluster runs below level 2.
     NotLeader {
         /// The leader. If none is known, try again later.
         leader: Option<NodeId>,

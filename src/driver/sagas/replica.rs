@@ -78,10 +78,7 @@ impl Setup {
         let mut raft = raft::Config::new(cluster, nodes.keys().copied());
         raft.election_timeout = Self::ELECTION_TIMEOUT;
         self.raft = Some(raft);
-        let (config, local) = (&mut self.config, Self::new().config);
-        if (config.max_sagas, config.log_entries_per_saga) == (local.max_sagas, local.log_entries_per_saga) {
-            (config.max_sagas, config.log_entries_per_saga) = (100_000, 4);
-        }
+        crate::internal::saga::use_replicated_defaults(&mut self.config);
         self.nodes.clone_from(&nodes);
         // Tell peers our address when we connect to them. That is how a node that joins later, and knows only
         // its own address, learns how to reach the leader.

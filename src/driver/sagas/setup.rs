@@ -26,6 +26,7 @@ use crate::durable::{Identity, Recover};
 use crate::id::{ClusterId, NodeId};
 #[cfg(feature = "raft")]
 use crate::internal::gateway::{self, Gateway, Submission};
+use crate::internal::saga::sagas_per_block;
 #[cfg(feature = "raft")]
 use crate::internal::versions::{ARCHIVE_LEVEL, CHILDREN_LEVEL};
 use crate::saga::workflow::{Config, Engine, Request};
@@ -55,7 +56,6 @@ const MIN_FREE_BYTES: u64 = 1 << 20;
 /// | `policy.timeout` | 60 s | the time for one call |
 /// | `policy.backoff`, `max_backoff` | 100 ms, 30 s | the pause doubles between these, less a jitter of up to half |
 /// | `policy.max_attempts`, `max_undo_attempts` | 300 each | attempts of a step, and of its compensation |
-/// | `config.sagas_per_block` | 128 | ended sagas that move to the archive together; 0 switches the archive off |
 /// | `config.max_sagas` | 1,000,000; replicated 100,000 | sagas outside the archive |
 /// | `options.limits.stop_timeout` | 5 s | a graceful stop |
 /// | fixed | 64 steps; 1,024 bytes of a key; 256 bytes of a name or an error | |
@@ -108,7 +108,7 @@ pub struct Setup {
     /// Whether a node that does not lead forwards its requests, which is the default. Otherwise they fail at once with
     /// [`Error::NotLeader`].
     #[cfg(feature = "raft")]
-    pub forwards_requests: bool,
+    pub(super) forwards_requests: bool,
     /// Whether the leader [hands over](Self::replicated) when a step fails in several sagas, which is the default. Turn it off if all
     /// nodes share one route to your services, or if a long step must not be repeated. An operator can still move the leadership.
     #[cfg(feature = "raft")]
@@ -155,6 +155,13 @@ impl Setup {
     }
 
     network_methods!();
+
+    /// With `false`, a node that does not lead fails each request with [`Error::NotLeader`], as it does below
+    /// level 2. This is for tests.
+    #[cfg(all(feature = "check", feature = "raft"))]
+    pub const fn set_forwards_requests(&mut self, value: bool) {
+        self.forwards_requests = value;
+    }
 
     /// Registers a definition, and its [children](Saga::child). Register each version that has sagas in progress.
     #[must_use]
@@ -261,7 +268,7 @@ impl Setup {
         // archive off, which keeps the store readable for older releases.
         #[cfg(feature = "raft")]
         if self.raft.is_none() && self.max_level < ARCHIVE_LEVEL {
-            config.sagas_per_block = 0;
+            *sagas_per_block(&mut config) = 0;
         }
         #[cfg(feature = "raft")]
         if let Some(parent) = definitions.iter().find(|defined| defined.children().next().is_some()) {
@@ -273,9 +280,9 @@ impl Setup {
                 parent.name
             );
         }
-        if config.sagas_per_block > 0 {
-            config.sagas_per_block =
-                crate::driver::runtime::size("sagas.sagas_per_block", config.sagas_per_block, &[1, 2]);
+        let per_block = sagas_per_block(&mut config);
+        if *per_block > 0 {
+            *per_block = crate::driver::runtime::size("sagas.sagas_per_block", *per_block, &[1, 2]);
         }
         config.validate()?;
         #[cfg(feature = "raft")]

@@ -7,7 +7,9 @@ use super::{Objection, route};
 use crate::driver::runtime::lock;
 use crate::driver::service::{Condition, Service};
 use crate::id::{GroupId, NodeId};
-use crate::internal::sharding::{Answer, Call, Failure, Follower, MapCall, NodeReport, Reaction, may_call};
+use crate::internal::sharding::{
+    Answer, Call, Failure, Follower, MapCall, NodeReport, Reaction, may_call, report_interval,
+};
 use crate::sharding::ShardMap;
 
 pub(super) async fn serve_calls(shared: Arc<Shared>) {
@@ -72,7 +74,7 @@ pub(super) async fn follow(shared: Arc<Shared>) {
 pub(super) async fn report(shared: Arc<Shared>) {
     let Shared { executor, host, profile, timing, .. } = &*shared;
     while !executor.is_closed() {
-        let next = executor.now().after(timing.report_interval);
+        let next = executor.now().after(report_interval(timing));
         lock(&shared.captures).expire(executor.now());
         let layout = shared.layout();
         let others = layout.nodes().map(|(node, _)| node).filter(|node| *node != profile.id);
@@ -105,11 +107,11 @@ async fn send_report(shared: &Arc<Shared>, leader: NodeId, report: NodeReport) {
     let Shared { executor, host, timing, .. } = &**shared;
     let is_direct = leader == host.id() || host.reaches(leader);
     if !is_direct || !host.supports_briefings(leader) {
-        drop(shared.ask_for_map(leader, MapCall::Report(report), timing.report_interval).await);
+        drop(shared.ask_for_map(leader, MapCall::Report(report), report_interval(timing)).await);
         return;
     }
     let call = Call::Map(MapCall::Brief(report, Box::new(shared.last_briefing())));
-    if let Ok(Answer::Briefing(briefing)) = shared.call(leader, call, timing.report_interval).await {
+    if let Ok(Answer::Briefing(briefing)) = shared.call(leader, call, report_interval(timing)).await {
         lock(&shared.briefing).update(briefing, executor.now());
     }
 }

@@ -9,6 +9,7 @@ use crate::driver::runtime::{either, reached};
 use crate::id::{GroupId, NodeId};
 use crate::internal::sharding::{
     Answer, Call, Failure, GroupCall, MapCall, MoveQueue, MoveRun, OfferWatch, Reporter, group_limits,
+    report_interval,
 };
 use crate::sharding::{Layout, MoverCall};
 
@@ -95,7 +96,7 @@ async fn tend(shared: &Arc<Shared>, group: GroupId, replica: &dyn Replica) {
         end_missed_move(shared, &mut watch, replica).await;
         // Sleep before we consider a transfer. If the preferred leader has just handed over to us, it is
         // about to stop, and we must not hand the leadership straight back.
-        shared.executor.sleep(shared.timing.report_interval).await;
+        shared.executor.sleep(report_interval(&shared.timing)).await;
         let layout = shared.layout();
         report(shared, &mut reporter, &layout, replica).await;
         if let Some(successor) = reporter.successor(&layout, shared.profile.id) {

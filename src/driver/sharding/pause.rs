@@ -6,7 +6,7 @@ use super::shared::Shared;
 use super::{Error, Objection};
 use crate::driver::runtime::lock;
 use crate::id::NodeId;
-use crate::internal::sharding::{Answer, Call, MapCall};
+use crate::internal::sharding::{Answer, Call, MapCall, report_interval};
 use crate::replicated::Cause;
 use crate::sharding::Layout;
 
@@ -26,7 +26,7 @@ impl Renewal {
         let node = Arc::clone(shared);
         shared.executor.spawn(async move {
             loop {
-                node.executor.sleep(node.timing.report_interval).await;
+                node.executor.sleep(report_interval(&node.timing)).await;
                 if owned.strong_count() == 0 || node.executor.is_closed() {
                     return;
                 }

@@ -37,9 +37,9 @@ fn an_invalid_configuration_is_refused() {
     );
     assert_eq!(refused(|config| config.max_bytes = 0), "max_bytes is 0, but must be at least 1");
     assert_eq!(refused(|config| config.max_tombstones = 0), "max_tombstones is 0, but must be at least 1");
-    assert_eq!(refused(|config| config.journal_slack = 0), "journal_slack is 0, but must be at least 1");
+    assert_eq!(refused(|config| config.set_journal_slack(0)), "journal_slack is 0, but must be at least 1");
     assert_eq!(
-        refused(|config| config.numbers_reserved = 0),
+        refused(|config| config.set_numbers_reserved(0)),
         "numbers_reserved is 0, but must be at least 1"
     );
 }
@@ -102,7 +102,7 @@ fn a_full_participant_votes_no_and_repeats_that_vote() {
 fn a_durable_low_watermark_replaces_old_tombstones() {
     let mut bench = Bench::with(2, |config| {
         config.max_tombstones = 4;
-        config.journal_slack = 4;
+        config.set_journal_slack(4);
     });
     for number in 2..=20 {
         bench.deliver_to(n(2), C, prepare(number, 9));
@@ -136,7 +136,7 @@ fn a_durable_low_watermark_replaces_old_tombstones() {
 fn a_transaction_in_doubt_below_the_watermark_is_not_forgotten() {
     let mut bench = Bench::with(2, |config| {
         config.max_tombstones = 2;
-        config.journal_slack = 2;
+        config.set_journal_slack(2);
     });
     bench.deliver_to(n(2), C, prepare(1, 9));
     for number in 2..=30 {
@@ -157,7 +157,7 @@ fn a_transaction_in_doubt_below_the_watermark_is_not_forgotten() {
 
 #[test]
 fn a_silent_participant_does_not_make_the_journal_grow() {
-    let mut bench = Bench::with(3, |config| config.journal_slack = 4);
+    let mut bench = Bench::with(3, |config| config.set_journal_slack(4));
     let pair = |id| vec![(n(2), 1), (n(id), 1)];
     bench.begin_with(Mode::PresumedAbort, pair(4)).expect("accepted");
     bench.deliver_round();

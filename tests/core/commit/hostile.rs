@@ -32,7 +32,7 @@ fn no_message_from_any_node_breaks_an_invariant() {
     let names = [C, n(2), n(3), n(99)];
     let mut bench = Bench::with(2, |config| {
         config.max_tombstones = 1;
-        config.journal_slack = 1;
+        config.set_journal_slack(1);
     });
     bench.begin(Mode::PresumedAbort).expect("accepted");
     for round in 0..3_usize {

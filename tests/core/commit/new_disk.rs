@@ -20,7 +20,7 @@ const CHOICES: [[u32; 2]; 4] = [[0, 1], [1, 0], [7, 80_000], [80_000, 7]];
 fn member(me: NodeId) -> Member {
     let mut config = Config::new(ClusterId(1), [ME, ALICE, BOB]);
     config.max_tombstones = 2;
-    config.numbers_reserved = u64::MAX;
+    config.set_numbers_reserved(u64::MAX);
     Member { me, config: Arc::new(config) }
 }
 
@@ -180,7 +180,7 @@ fn a_paxos_leader_below_the_acceptors_watermark_stops_waiting() {
     use paxos::leader::{Notice, Request};
 
     let mut config = paxos::Config::new(ClusterId(1), [ME], [BOB], [ALICE]);
-    config.max_gaps = 1;
+    config.set_max_gaps(1);
     let config = Arc::new(config);
     let member = |me| paxos::Member { me, config: Arc::clone(&config) };
     let mut acceptor = paxos::Acceptor::<()>::new(member(BOB)).unwrap();

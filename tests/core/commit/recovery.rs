@@ -53,7 +53,7 @@ fn a_coordinator_resends_its_decision_after_a_crash() {
 
 #[test]
 fn transaction_numbers_are_not_reused_after_a_crash() {
-    let mut bench = Bench::with(2, |config| config.numbers_reserved = 2);
+    let mut bench = Bench::with(2, |config| config.set_numbers_reserved(2));
     let mut begun = Vec::new();
     for _ in 0..5 {
         begun.push(bench.begin(Mode::PresumedAbort).expect("accepted"));

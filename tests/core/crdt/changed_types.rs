@@ -111,7 +111,7 @@ fn misread<Old: Store, New: Store>(ops: &[Old::Op]) -> Option<&'static str> {
         });
     for (max_log_entries, max_bytes) in [(100, usize::MAX), (1, 60)] {
         let mut old =
-            Network::<Old>::configured(2, max_bytes, |config| config.max_log_entries = max_log_entries);
+            Network::<Old>::configured(2, max_bytes, |config| config.set_max_log_entries(max_log_entries));
         let mut new = Network::<New>::new(2, max_bytes);
         ops.iter().chain(ops).for_each(|op| old.change(0, op.clone()));
         assert_eq!(recovered::<New>(&old.peers[0].disk).err(), field.map(RecoverError::ChangedType));
@@ -201,7 +201,7 @@ fn the_name_of_a_deleted_field_cannot_get_another_type() {
     let mut old = Network::<Document<Post>>::new(2, usize::MAX);
     old.change(0, PostOp::Likes(101));
     let mut bare =
-        Network::<Document<BarePost>>::configured(2, usize::MAX, |config| config.max_log_entries = 1);
+        Network::<Document<BarePost>>::configured(2, usize::MAX, |config| config.set_max_log_entries(1));
     bare.peers[0].disk = wire::decode(&encoded(&old.peers[0].disk)).unwrap();
     bare.restart(0);
     (0..3).for_each(|_| bare.change(0, BarePostOp::Title("a".into())));

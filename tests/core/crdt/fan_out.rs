@@ -143,7 +143,7 @@ fn an_emptied_disk_does_not_trust_a_replica_that_is_behind() {
 
 #[test]
 fn garbage_is_collected_only_once_all_have_answered() {
-    let mut network = group::<LwwSet<u32>>(|config| config.collect_after_events = 2);
+    let mut network = group::<LwwSet<u32>>(|config| config.set_collect_after_events(2));
     let has_tombstone =
         |network: &Network<LwwSet<u32>>| !DotStore::is_empty(&**network.peers[0].machine.state());
     network.change(7, SetOp::Add(1));

@@ -32,8 +32,10 @@ struct Group(Cluster<AntiEntropy<Counts>>);
 
 fn incarnation(me: NodeId) -> Incarnation {
     let mut config = Config::new(ClusterId(1), [A, B, C, me]);
-    (config.collect_after_events, config.prune_after_epochs) = (1, 4);
-    (config.max_log_entries, config.max_replicas) = (8, 4);
+    config.set_collect_after_events(1);
+    config.prune_after_epochs = 4;
+    config.set_max_log_entries(8);
+    config.max_replicas = 4;
     config.max_message_delay = None;
     Incarnation { member: Member { me, config: Arc::new(config) }, epoch: Epoch(me.0) }
 }

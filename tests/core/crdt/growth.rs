@@ -80,7 +80,7 @@ fn prunings(network: &Views) -> u64 {
 /// A short log makes the restarts cheap.
 fn views(nodes: usize, prune_after_epochs: usize) -> Views {
     Views::configured(nodes, usize::MAX, |config| {
-        config.max_log_entries = 2;
+        config.set_max_log_entries(2);
         config.prune_after_epochs = prune_after_epochs;
     })
 }

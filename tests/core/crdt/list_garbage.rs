@@ -71,7 +71,7 @@ type Edit = MapOp<usize, IndexOp<usize>>;
 
 /// Three replicas with ten items under the key 0.
 fn notes() -> Notes {
-    let mut network = Notes::configured(3, usize::MAX, |config| config.collect_after_events = 64);
+    let mut network = Notes::configured(3, usize::MAX, |config| config.set_collect_after_events(64));
     change_all(&mut network, 0, pushes(0, 10));
     network.settle();
     network
@@ -146,7 +146,7 @@ fn one_removal_of_a_long_list_is_collected_at_rest() {
 
 #[test]
 fn a_group_at_rest_removes_its_sealed_tombstones() {
-    let mut network = Notes::configured(3, usize::MAX, |config| config.collect_after_events = 100);
+    let mut network = Notes::configured(3, usize::MAX, |config| config.set_collect_after_events(100));
     network.change(0, MapOp::Update(0, IndexOp::Push(0)));
     let corrections = (0..50).flat_map(|_| [IndexOp::Push(1), IndexOp::Remove(1)]);
     let ops = corrections.map(|op| MapOp::Update(0, op)).collect();

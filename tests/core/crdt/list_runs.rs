@@ -187,7 +187,7 @@ fn an_unknown_field_is_packed_too() {
 fn anti_entropy_packs_for_disks_and_peers() {
     for (max_bytes, is_old) in [(usize::MAX, false), (2000, false), (usize::MAX, true)] {
         let mut network =
-            Network::<IndexedList<char>>::configured(2, max_bytes, |config| config.max_log_entries = 1);
+            Network::<IndexedList<char>>::configured(2, max_bytes, |config| config.set_max_log_entries(1));
         network.peers[1].is_old = is_old;
         network.change(0, IndexOp::Push('a'));
         network.step(

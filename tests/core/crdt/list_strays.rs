@@ -13,7 +13,7 @@ type Edits = Vec<IndexOp<char>>;
 
 /// The form in which the collection reaches the replica.
 const FORMS: [fn(&mut Config); 3] =
-    [|_| (), |config| config.max_recent_deltas = 0, |config| config.prune_after_epochs = 1];
+    [|_| (), |config| config.set_max_recent_deltas(0), |config| config.prune_after_epochs = 1];
 
 fn typed(at: usize, text: &str) -> Edits {
     text.chars().zip(at..).map(|(letter, index)| IndexOp::Insert(index, letter)).collect()
@@ -41,7 +41,7 @@ fn collected(nodes: usize, form: fn(&mut Config), is_restored: bool, shared: Edi
     for node in (1..nodes as u64).map(NodeId).filter(|_| !is_restored) {
         network.step(0, Input::Request(Request::Retire { id: ID, node }));
     }
-    std::sync::Arc::make_mut(&mut network.peers[0].run.member.config).collect_after_events = 1;
+    std::sync::Arc::make_mut(&mut network.peers[0].run.member.config).set_collect_after_events(1);
     network.restart(0);
     edit(&mut network, 0, later);
     if is_restored {
@@ -144,7 +144,7 @@ fn no_crash_separates_a_collection_from_its_repair() {
 
 #[test]
 fn a_regular_collection_causes_no_move() {
-    let mut network = Notes::configured(2, usize::MAX, |config| config.collect_after_events = 1);
+    let mut network = Notes::configured(2, usize::MAX, |config| config.set_collect_after_events(1));
     edit(&mut network, 0, [typed(0, &"x".repeat(40)), erased(0, 30)].concat());
     network.settle();
     let reader = &network.peers[1].machine;

@@ -117,7 +117,8 @@ fn a_record_outlives_the_collection_of_its_last_entry() {
 
 #[test]
 fn lost_updates_are_collected_under_load() {
-    let mut network = Network::<Cards>::configured(2, usize::MAX, |config| config.collect_after_events = 32);
+    let mut network =
+        Network::<Cards>::configured(2, usize::MAX, |config| config.set_collect_after_events(32));
     for key in 0..200 {
         network.change(0, insert(key, "Call"));
         network.deliver(100);

@@ -177,8 +177,8 @@ fn a_transfer_survives_each_fault_at_each_message() {
     // The notes travel as deltas, as a patch, and as a pruned state.
     for (max_recent_deltas, prune_after_epochs) in [(100, 100), (0, 100), (100, 1)] {
         let mut source = Notes::configured(2, 400, |config| {
-            config.max_unwritten = 1;
-            config.max_recent_deltas = max_recent_deltas;
+            config.set_max_unwritten(1);
+            config.set_max_recent_deltas(max_recent_deltas);
             config.prune_after_epochs = prune_after_epochs;
         });
         let notes = [0, 1, 2].map(|key: usize| key.to_string().repeat(NOTE_BYTES));

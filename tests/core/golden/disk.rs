@@ -95,7 +95,7 @@ impl Leader {
         config.compact_after_bytes = 80;
         config.raft.pre_vote = false;
         config.raft.trailing_entries = 0;
-        config.raft.max_gathered_entries = 1;
+        config.raft.set_max_gathered_entries(1);
         let mut store = Image::default();
         let records: [Record<_, _>; 2] = config.raft_member(me).registered_records();
         records.into_iter().for_each(|record| store.apply(record).unwrap());

@@ -75,7 +75,7 @@ fn a_burst_of_large_values_is_repeated_late_but_in_time() {
 
 #[test]
 fn one_large_busy_value_does_not_fill_the_log() {
-    let mut fixture = Fixture::new(1, |config| config.log_slack_bytes = 0);
+    let mut fixture = Fixture::new(1, |config| config.set_log_slack_bytes(0));
     (1..=200).for_each(|key| fixture.write(A, key, Some("small")).unwrap());
     let (large, entry_bytes) = ("x".repeat(5000), |value: usize| value + 8 + 64);
     let live = 200 * entry_bytes(5) + entry_bytes(5000);

@@ -62,7 +62,7 @@ impl Traffic {
     pub(crate) fn new(conditions: Conditions, change: impl FnOnce(&mut Config)) -> Self {
         let mut fixture = Fixture::new(3, |config| {
             // The cluster checks the whole log after each step, so keep it short.
-            config.log_slack_bytes = 0;
+            config.set_log_slack_bytes(0);
             change(config);
         });
         for key in 0..KEYS {

@@ -39,7 +39,7 @@ fn a_read_repairs_every_member_that_replies() {
 
 #[test]
 fn a_member_that_missed_a_deletion_does_not_undo_it() {
-    let mut fixture = Fixture::new(3, |config| config.log_slack_bytes = 0);
+    let mut fixture = Fixture::new(3, |config| config.set_log_slack_bytes(0));
     fixture.write(A, 1, Some("x")).unwrap();
     fixture.cluster.crash(C, 0);
     fixture.write(A, 1, None).unwrap();

@@ -33,7 +33,7 @@ fn story(cluster: &mut Cluster, node: u64) -> Vec<String> {
 
 /// Each proposal is appended immediately, each append has one entry, and a snapshot replaces the whole log.
 fn small(config: &mut Config) {
-    config.max_gathered_entries = 1;
+    config.set_max_gathered_entries(1);
     config.max_append_entries = 1;
     config.trailing_entries = 0;
 }

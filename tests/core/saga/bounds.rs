@@ -23,7 +23,8 @@ fn the_limit_of_sagas_includes_ended_ones() {
 fn the_log_stays_short_despite_long_sagas_and_crashes() {
     let run = |crash: usize| {
         let mut bench = Bench::with([diamond(OnUnknownOutcome::Retry)], |config| {
-            (config.max_sagas, config.max_log_entries) = (4, 12);
+            config.max_sagas = 4;
+            config.set_max_log_entries(12);
         });
         // The first saga waits for its pivot while many others begin and end.
         bench.set_fates(3, Action::Do, &[Fate::Lost; 3]);
@@ -53,7 +54,8 @@ fn the_log_stays_short_despite_long_sagas_and_crashes() {
 #[test]
 fn shortening_the_log_does_not_rewrite_recent_sagas() {
     let mut bench = Bench::with([diamond(OnUnknownOutcome::Retry)], |config| {
-        (config.max_sagas, config.max_log_entries) = (4, 60);
+        config.max_sagas = 4;
+        config.set_max_log_entries(60);
     });
     bench.set_fates(3, Action::Do, &[Fate::Lost; 3]);
     bench.begin();

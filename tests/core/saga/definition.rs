@@ -134,7 +134,7 @@ fn an_invalid_configuration_is_refused() {
             "definitions must be ascending by id and version, without duplicates",
         ),
         (|config| config.max_sagas = 0, "max_sagas is 0, but must be at least 1"),
-        (|config| config.max_log_entries = 2047, "max_log_entries must be at least 2048, twice max_sagas"),
+        (|config| config.set_max_log_entries(2047), "max_log_entries must be at least 2048, twice max_sagas"),
     ];
     for (change, error) in cases {
         assert_eq!(config(change).validate().unwrap_err().to_string(), error);
@@ -150,4 +150,33 @@ fn an_invalid_configuration_is_refused() {
     let second = Definition::new(DEFINITION, Version(2), outline).expect("valid");
     let both = Config::new(ClusterId(7), [second, diamond(OnUnknownOutcome::Retry)]);
     assert_eq!(both.validate(), Ok(()), "versions of one definition can coexist");
+}
+
+#[test]
+fn the_limit_of_the_log_grows_with_the_limit_of_sagas() {
+    let definitions = [diamond(OnUnknownOutcome::Retry)];
+    let mut orchestrator = Config::new(ClusterId(7), definitions.clone());
+    orchestrator.max_sagas = 1 << 20;
+    assert_eq!(orchestrator.validate(), Ok(()));
+
+    let nodes = definitions[0].steps().iter().map(|step| step.service).chain([ME]);
+    let nodes = std::collections::BTreeSet::from_iter(nodes);
+    let mut participant = quorate::saga::choreography::Config::new(ClusterId(7), nodes, definitions);
+    participant.max_sagas = 1 << 20;
+    assert_eq!(participant.validate(ME), Ok(()));
+
+    let mut service = quorate::saga::service::Config::new(ClusterId(7));
+    service.max_keys = 1 << 20;
+    assert_eq!(service.validate(), Ok(()));
+}
+
+#[cfg(feature = "serde")]
+#[test]
+fn a_file_may_name_or_omit_a_private_field() {
+    let config = Config::new(ClusterId(7), [diamond(OnUnknownOutcome::Retry)]);
+    let mut file = serde_json::to_value(&config).unwrap();
+    file["max_log_entries"] = 4096.into();
+    assert_eq!(serde_json::from_value::<Config>(file.clone()).unwrap().max_log_entries(), 4096);
+    file.as_object_mut().unwrap().remove("max_log_entries");
+    assert_eq!(serde_json::from_value::<Config>(file).unwrap(), config);
 }

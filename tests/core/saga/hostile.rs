@@ -141,7 +141,8 @@ proptest! {
         let doubt = if which == 0 { OnUnknownOutcome::Probe } else { OnUnknownOutcome::Retry };
         let plan = if crash % 2 == 0 { diamond(doubt) } else { crate::bench::diamond_with_tail(doubt) };
         let mut bench = Bench::with([plan.with_deadline(crate::bench::LONG)], |config| {
-            (config.max_sagas, config.max_log_entries) = (2, 8);
+            config.max_sagas = 2;
+config.set_max_log_entries(8);
         });
         bench.crash_after = Some(crash);
         for input in inputs {

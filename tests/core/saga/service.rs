@@ -220,7 +220,10 @@ fn the_low_watermark_never_decreases() {
 
 #[test]
 fn ten_thousand_sagas_leave_a_short_log_and_few_keys() {
-    let mut guard = ServiceBench::with(|config| (config.max_keys, config.max_log_entries) = (4, 8));
+    let mut guard = ServiceBench::with(|config| {
+        config.max_keys = 4;
+        config.set_max_log_entries(8);
+    });
     for saga in 1..=10_000_u64 {
         let low_watermark = saga.saturating_sub(2).max(1);
         guard.receive(with_low_watermark(low_watermark, call(key(saga, 0), Do)));
@@ -233,7 +236,10 @@ fn ten_thousand_sagas_leave_a_short_log_and_few_keys() {
 
 #[test]
 fn a_service_recovers_from_a_log_before_its_head_is_dropped() {
-    let member = member(|config| (config.max_keys, config.max_log_entries) = (2, 4));
+    let member = member(|config| {
+        config.max_keys = 2;
+        config.set_max_log_entries(4);
+    });
     let mut machine = Service::<u32>::new(member.clone()).expect("a valid configuration");
     let said = |request| Input::Request(request);
     let called = |key, action| Input::Message { from: OWNER, message: Message::Call(call(key, action)) };
@@ -263,8 +269,11 @@ fn a_service_recovers_from_a_log_before_its_head_is_dropped() {
 
 #[test]
 fn a_full_service_asks_to_be_called_later() {
-    let mut guard =
-        ServiceBench::with(|config| (config.max_owners, config.max_keys, config.max_log_entries) = (1, 1, 2));
+    let mut guard = ServiceBench::with(|config| {
+        config.max_owners = 1;
+        config.max_keys = 1;
+        config.set_max_log_entries(2);
+    });
     guard.call(KEY, Do);
     guard.carry_out_next();
     let other = IdempotencyKey { owner: NodeId(1), ..KEY };
@@ -338,7 +347,7 @@ fn a_configuration_that_cannot_work_is_refused() {
     assert_eq!(built(|config| config.max_owners = 0), "max_owners is 0, but must be at least 1");
     assert_eq!(built(|config| config.max_keys = 0), "max_keys is 0, but must be at least 1");
     assert_eq!(
-        built(|config| config.max_log_entries = 3),
+        built(|config| config.set_max_log_entries(3)),
         "max_log_entries must be at least 131072, twice max_keys"
     );
 }
@@ -455,7 +464,9 @@ proptest! {
         moves in prop::collection::vec(some_move(), 0..100),
     ) {
         let mut guard = ServiceBench::with(|config| {
-            (config.max_owners, config.max_keys, config.max_log_entries) = (2, 5, 12);
+            config.max_owners = 2;
+config.max_keys = 5;
+config.set_max_log_entries(12);
         });
         let mut said: Vec<(IdempotencyKey, Outcome)> = Vec::new();
         for what in moves {

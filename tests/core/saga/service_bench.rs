@@ -95,7 +95,7 @@ impl ServiceBench {
     }
 
     fn carry_out(&mut self) {
-        assert!(self.machine.log_entries() <= self.config.config.max_log_entries, "{:?}", self.machine);
+        assert!(self.machine.log_entries() <= self.config.config.max_log_entries(), "{:?}", self.machine);
         while let Some(effect) = self.node.carry_out_next() {
             match effect {
                 PendingEffect::Output(Output::Send { to, message: Message::Answer(answer) }) => {

@@ -20,7 +20,7 @@ pub struct Commit(Arc<Config>);
 
 pub fn protocol(_: &TestCase) -> Commit {
     let mut config = Config::new(ClusterId(1), (1..=3).map(NodeId));
-    config.numbers_reserved = 8;
+    config.set_numbers_reserved(8);
     Commit(Arc::new(config))
 }
 

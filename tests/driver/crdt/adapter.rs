@@ -79,7 +79,7 @@ fn a_change_of_two_fields_reaches_a_peer_and_its_disk() {
 #[test]
 fn a_slow_subscriber_is_told_what_it_missed() {
     let mut setup = alone();
-    setup.max_pending_keys = 3;
+    setup.set_max_pending_keys(3);
     let replica: Replica = setup.start(MemoryStore::new()).unwrap();
     let prices = replica.subscribe_to(|shop| &shop.prices);
     let update_after = |keys: &[u32]| {
@@ -97,7 +97,7 @@ fn a_slow_subscriber_is_told_what_it_missed() {
 fn nothing_is_acknowledged_or_read_before_it_is_durable() {
     let (store, mut setup) = (MemoryStore::new(), alone());
     let disk = store.clone();
-    setup.config.max_unwritten = 1;
+    setup.config.set_max_unwritten(1);
     let replica: Replica = setup.start(store).unwrap();
     disk.fail_write(1, 0);
     disk.pause_writes();

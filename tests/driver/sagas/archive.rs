@@ -12,7 +12,7 @@ fn the_archive_warns_at_80_percent_and_at_its_first_rejection() {
     let directory = tempdir().unwrap();
     let saga = Saga::new("s").blocking_pivot("a", done);
     let mut setup = Setup::new().with(&saga);
-    setup.config.sagas_per_block = 1;
+    setup.config.set_sagas_per_block(1);
     setup.config.max_archive_bytes = MAX_BYTES;
     let sagas = setup.open(&directory).unwrap();
     let accepted =

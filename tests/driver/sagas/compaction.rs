@@ -20,7 +20,7 @@ fn engine() -> Engine {
     };
     let mut config =
         Config::new(ClusterId(1), vec![plan("wait", Work::Signal(HOUR)), plan("pay", Work::Call)], 1);
-    config.log_entries_per_saga = 4;
+    config.set_log_entries_per_saga(4);
     Engine::new(Member { me: NodeId(1), config: config.into() }).unwrap()
 }
 

@@ -103,7 +103,7 @@ fn compaction_retains_keys_results_and_early_signals() {
     let directory = tempdir().unwrap();
     let open = || {
         let mut setup = Setup::new().with(&saga);
-        setup.config.log_entries_per_saga = 0;
+        setup.config.set_log_entries_per_saga(0);
         setup.open(&directory).unwrap()
     };
     let (sagas, keys) = (open(), || (0..20).map(|input: u32| (input.to_string(), input)));

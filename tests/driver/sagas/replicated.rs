@@ -38,7 +38,7 @@ fn a_new_leader_continues_with_the_same_keys_and_results() {
         setup().create(&path).unwrap();
         assert!(Setup::new().open(&path).is_err(), "a replica's store is no local one");
         let mut setup = setup();
-        setup.forwards_requests = false;
+        setup.set_forwards_requests(false);
         setup.options.listener = Some(listener);
         (me, setup.open(&path).unwrap())
     });

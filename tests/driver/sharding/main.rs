@@ -180,8 +180,8 @@ impl Fixture {
         config.raft.election_timeout = Delay::between(Duration::from_millis(400), Duration::from_millis(800));
         (config.raft.heartbeat_interval, config.request_timeout) = (Duration::from_millis(100), PATIENCE);
         (timing.request_timeout, timing.down_after) = (PATIENCE, PATIENCE);
-        (timing.heartbeat_interval, timing.report_interval) =
-            (Duration::from_millis(100), Duration::from_millis(200));
+        timing.heartbeat_interval = Duration::from_millis(100);
+        timing.set_report_interval(Duration::from_millis(200));
         timing.chunk_bytes = 64;
         (setup.goals.tolerance_percent, setup.goals.min_shard_weight) = (20, 2000);
         (self.tune)(&mut setup);

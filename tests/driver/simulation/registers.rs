@@ -138,7 +138,7 @@ fn setup(boot: &Boot) -> Setup {
     let config = &mut setup.config;
     config.max_operations = sim.vary("max_operations", config.max_operations, &[1, 3]);
     config.max_entry_bytes = sim.vary("max_entry_bytes", config.max_entry_bytes, &[64]);
-    config.log_slack_bytes = sim.vary("log_slack_bytes", config.log_slack_bytes, &[1, 256]);
+    config.set_log_slack_bytes(sim.vary("log_slack_bytes", config.log_slack_bytes(), &[1, 256]));
     config.max_backlog_bytes = sim.vary("max_backlog_bytes", config.max_backlog_bytes, &[1024]);
     config.timeout = sim.vary("timeout", config.timeout, &[Duration::from_millis(300)]);
     setup

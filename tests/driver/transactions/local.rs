@@ -151,7 +151,8 @@ fn resources_and_callers_can_await_on_tokio() {
         for _ in 0..2 {
             let mut setup =
                 patient(Setup::new()).resource("a", Slow(a.clone())).resource("b", Slow(b.clone()));
-            (setup.config.max_tombstones, setup.config.journal_slack) = (4, 4);
+            setup.config.max_tombstones = 4;
+            setup.config.set_journal_slack(4);
             let transactions = setup.on_tokio().open(dir.path()).unwrap();
             for reply in (0..100).map(|_| transactions.run(TRANSFER)).collect::<Vec<_>>() {
                 reply.await.unwrap();

@@ -58,7 +58,7 @@ fn prepare(random: &mut Dice) -> (Bench, Vec<Order>) {
     let max_log_entries = 2 * max_sagas * INITIATORS.len() + random.pick(&[0, 0, 3, 15]);
     let mut bench = Bench::with(plans.clone(), |config| {
         config.max_sagas = max_sagas;
-        config.max_log_entries = max_log_entries as u64;
+        config.set_max_log_entries(max_log_entries as u64);
     });
     for (id, step) in (0..).zip(plans[0].steps()) {
         // A correct service never refuses a retriable step.

@@ -39,7 +39,9 @@ fn arbitrary_config(u: &mut Unstructured<'_>) -> Drawn<Config> {
     let mut config = Config::new(cluster, leaders, acceptors, named(MANAGERS, managers));
     set_small_limits(u, &mut config.commit)?;
     config.initial_acceptors = u.int_in_range(config.quorum()..=config.acceptors.len())?;
-    pick::limits(u, [&mut config.max_gaps])?;
+    let mut max_gaps = config.max_gaps();
+    pick::limits(u, [&mut max_gaps])?;
+    config.set_max_gaps(max_gaps);
     Ok(config)
 }
 

@@ -36,7 +36,7 @@ fn arbitrary_world(u: &mut Unstructured<'_>) -> Drawn<CommitSpec> {
     (spec.writes_off, spec.fails) = (on(1) && on(6), on(5));
     Ok(spec.configured(|config| {
         config.max_tombstones = if on(5) { 1 } else { 64 };
-        config.journal_slack = if on(6) { 1 } else { 64 };
-        config.numbers_reserved = if on(7) { 3 } else { 1 };
+        config.set_journal_slack(if on(6) { 1 } else { 64 });
+        config.set_numbers_reserved(if on(7) { 3 } else { 1 });
     }))
 }

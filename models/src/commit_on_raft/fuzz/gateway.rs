@@ -174,7 +174,7 @@ impl Workload for Callers {
         ];
         let plan = Plan::new(PLAN, VERSION, None, steps).map_err(|error| error.to_string())?;
         let mut engine = workflow::Config::new(CLUSTER, vec![plan], self.boots);
-        engine.sagas_per_block = if is_set(0) { 1 } else { 2 };
+        engine.set_sagas_per_block(if is_set(0) { 1 } else { 2 });
         let mut raft = raft::Config::new(CLUSTER, (0..REPLICAS).map(NodeId));
         raft.trailing_entries = 0;
         raft.max_chunk_bytes = 1000;

@@ -117,7 +117,7 @@ impl Workload for Sagas {
         raft.max_chunk_bytes = either(0, 1000, 64);
         raft.max_cached_entries = either(1, 1000, 2);
         let mut engine = workflow::Config::new(CLUSTER, vec![self.plan.clone()], self.starts);
-        engine.log_entries_per_saga = either(2, 16, 2) as u64;
+        engine.set_log_entries_per_saga(either(2, 16, 2) as u64);
         let engine = workflow::Member { me: ENGINE, config: engine.into() };
         let mut member = Member::new(raft::Member { me, config: raft.into() }, ENGINE, engine);
         member.compact_after_bytes = either(3, 1 << 20, 300) as u64;

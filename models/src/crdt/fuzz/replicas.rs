@@ -54,10 +54,10 @@ pub fn cluster(bytes: &[u8]) -> Outcome {
     let mut config = Config::new(ClusterId(1), (0..nodes as u64).map(NodeId));
     config.sync_interval = Delay::between(Duration::from_millis(50), Duration::from_millis(100));
     config.max_message_delay = Some(Duration::from_secs(1));
-    config.max_recent_deltas = either(1, 64, 1);
-    config.max_unwritten = either(2, 64, 2);
-    config.max_log_entries = either(3, 64, 3) as u64;
-    config.collect_after_events = either(4, 4096, 2) as u64;
+    config.set_max_recent_deltas(either(1, 64, 1));
+    config.set_max_unwritten(either(2, 64, 2));
+    config.set_max_log_entries(either(3, 64, 3) as u64);
+    config.set_collect_after_events(either(4, 4096, 2) as u64);
     config.prune_after_epochs = either(5, config.prune_after_epochs, 1);
     config.fan_out = either(6, 8, 1);
     let copies = vec![State::default(); nodes];

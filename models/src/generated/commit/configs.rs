@@ -37,10 +37,10 @@ fn start_in_two_phases(dice: &mut Dice) {
         |it| it.cluster = ClusterId(8),
         |it| it.members.reverse(),
         |it| it.members.clear(),
-        |it| it.numbers_reserved = 0,
+        |it| it.set_numbers_reserved(0),
         |it| it.max_tombstones = 0,
         |it| it.max_transactions = 0,
-        |it| it.journal_slack = 0,
+        |it| it.set_journal_slack(0),
     ];
     judge::<Coordinator<u32>, _>(&config, &MANAGERS, &flaws, dice);
     judge::<Participant<u32>, _>(&config, &MANAGERS, &flaws, dice);
@@ -52,13 +52,13 @@ fn start_in_paxos(dice: &mut Dice) {
     let config = paxos::Config::new(ClusterId(7), LEADERS, ACCEPTORS, MANAGERS);
     let flaws: [Flaw<paxos::Config>; 8] = [
         |it| it.commit.cluster = ClusterId(8),
-        |it| it.commit.numbers_reserved = 0,
+        |it| it.commit.set_numbers_reserved(0),
         |it| it.acceptors[1] = it.acceptors[0],
         |it| it.acceptors.reverse(),
         |it| it.leaders.push(it.leaders[0]),
         |it| it.leaders.push(it.acceptors[0]),
         |it| it.initial_acceptors = 1,
-        |it| it.max_gaps = 0,
+        |it| it.set_max_gaps(0),
     ];
     judge::<paxos::Leader<u32>, _>(&config, &LEADERS, &flaws, dice);
     judge::<paxos::Acceptor<u32>, _>(&config, &ACCEPTORS, &flaws, dice);

@@ -20,8 +20,8 @@ pub(super) fn vary(config: &mut Config, dice: &mut Dice) {
     config.max_transactions = dice.pick(&[2, 4, 64]);
     config.max_bytes = size_of::<Work>() * dice.pick(&[3, 6, 99, 99]);
     config.max_tombstones = dice.pick(&[1, 2, 3, 5]);
-    config.numbers_reserved = dice.pick(&[1, 2, 1024]);
-    config.journal_slack = dice.pick(&[1, 2, 8]);
+    config.set_numbers_reserved(dice.pick(&[1, 2, 1024]));
+    config.set_journal_slack(dice.pick(&[1, 2, 8]));
     config.resend_interval = Delay::between(Duration::from_secs(2), Duration::from_secs(3));
 }
 

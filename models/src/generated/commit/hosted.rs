@@ -33,7 +33,7 @@ fn setup(served: &[(&str, NodeId)], dice: &mut Dice) -> Setup {
     config.resend_interval = Delay::exactly(TICK * dice.pick(&[1, 2]));
     config.max_transactions = dice.pick(&[6, 64, 64]);
     config.max_tombstones = dice.pick(&[2, 16]);
-    config.journal_slack = dice.pick(&[2, 64]);
+    config.set_journal_slack(dice.pick(&[2, 64]));
     let roster = Roster {
         nodes: served.iter().map(|(name, node)| ((*name).into(), *node)).collect(),
         mode: dice.pick(&[Mode::PresumedAbort, Mode::PresumedCommit, Mode::PresumedNothing]),

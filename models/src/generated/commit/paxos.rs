@@ -73,7 +73,7 @@ fn run_transactions(run: &mut Run) {
     let mut config = Config::new(ClusterId(7), LEADERS, (11..).take(acceptors).map(NodeId), R);
     vary(&mut config.commit, dice);
     config.initial_acceptors = dice.pick(&[acceptors / 2 + 1, acceptors]);
-    config.max_gaps = dice.pick(&[1, ENOUGH_GAPS, ENOUGH_GAPS]);
+    config.set_max_gaps(dice.pick(&[1, ENOUGH_GAPS, ENOUGH_GAPS]));
     let config = Arc::new(config);
     let mut nodes = Nodes::with_application(Random::Seeded(dice.roll(0..=1 << 30)), Databases::default());
     config.commit.members.iter().for_each(|id| nodes.add_node(node(*id, &config)));
@@ -93,7 +93,7 @@ fn run_transactions(run: &mut Run) {
         nodes.request(node, Either::Left(Either::Left(reply)));
     }
     nodes.advance(Duration::from_secs(40));
-    if config.max_gaps == ENOUGH_GAPS {
+    if config.max_gaps() == ENOUGH_GAPS {
         nodes.advance(Duration::from_secs(600));
         assert!(nodes.nodes.values().all(|node| is_idle(&node.machine)), "each transaction ends: {nodes}");
         R.into_iter().for_each(|id| _ = nodes.application.judge(id));

@@ -102,8 +102,8 @@ fn run_transactions(run: &mut Run) {
 fn vary(config: &mut Config, dice: &mut Dice) {
     config.commit.max_transactions = dice.pick(&[4, 64]);
     config.commit.max_tombstones = dice.pick(&[1, 3]);
-    config.commit.numbers_reserved = dice.pick(&[1, 1024]);
-    config.commit.journal_slack = dice.pick(&[1, 8]);
+    config.commit.set_numbers_reserved(dice.pick(&[1, 1024]));
+    config.commit.set_journal_slack(dice.pick(&[1, 8]));
     config.max_attempts = dice.pick(&[1, 2, 99]);
     config.reservation_timeout = dice.one_in(2).then(|| Delay::exactly(11 * SECOND));
 }

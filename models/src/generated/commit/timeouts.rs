@@ -32,7 +32,7 @@ fn run_periods(run: &mut Run) {
     let timeouts = dice.pick(&[[period, 99], [99, period]]);
     [config.vote_timeout, config.prepare_timeout] = timeouts.map(|it| Delay::exactly(it * SECOND));
     config.max_tombstones = 2;
-    config.journal_slack = 1;
+    config.set_journal_slack(1);
     let config = Arc::new(config);
     let mut cluster = Cluster::<Site>::new(dice.roll(0..=1 << 30));
     for &me in &config.members {

@@ -69,7 +69,7 @@ fn lose_answers(dice: &mut Dice, _: &mut Run) {
     let wait = dice.roll(1..=3);
     let mut network = Notes::configured(2, usize::MAX, |config| {
         config.max_message_delay = None;
-        config.resend_after_intervals = wait;
+        config.set_resend_after_intervals(wait);
     });
     network.rest();
     for key in 0..2 {

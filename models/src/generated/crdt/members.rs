@@ -46,7 +46,7 @@ fn decide_concurrently(dice: &mut Dice, _: &mut Run) {
     let mut draw = |below| dice.index(below);
     let mut network = Boards::configured(CONFIGURED, usize::MAX, |config| {
         config.max_replicas = MAX_REPLICAS;
-        config.max_log_entries = 3;
+        config.set_max_log_entries(3);
     });
     network.peers[RUNNING].is_cut_off = true;
     // With a long past, only a hash shows that two replicas differ.

@@ -32,7 +32,7 @@ fn relay(dice: &mut Dice, run: &mut Run) {
     let network = Boards::configured(nodes, usize::MAX, |config| {
         config.fan_out = fan_out;
         config.max_message_delay = None;
-        config.collect_after_events = if collects { 2 } else { u64::MAX };
+        config.set_collect_after_events(if collects { 2 } else { u64::MAX });
     });
     let mut tree = Tree { network, nodes, fan_out, count: 0 };
     tree.rest();

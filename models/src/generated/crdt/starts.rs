@@ -33,7 +33,7 @@ fn start_often(dice: &mut Dice, _: &mut Run) {
     let max_bytes = dice.pick(&[300, 1200, usize::MAX]);
     let mut network = Boards::configured(nodes, max_bytes, |config| {
         config.max_message_delay = None;
-        config.max_log_entries = 4;
+        config.set_max_log_entries(4);
     });
     let mut count = 0;
     let mut change = |network: &mut Boards, node| {
@@ -109,7 +109,7 @@ fn prune(dice: &mut Dice) {
     let max_bytes = dice.pick(&[300, usize::MAX]);
     let mut network = Boards::configured(nodes, max_bytes, |config| {
         config.max_message_delay = None;
-        config.max_log_entries = 4;
+        config.set_max_log_entries(4);
         config.prune_after_epochs = configured;
     });
     network.peers[0].is_old = has_older;

@@ -132,9 +132,9 @@ impl Link {
             dice.pick(&[(400, 36), (2000, 36), (10_000, 24), (20_000, 12), (70_000, 6)]);
         let (max_recent_deltas, prune_after_epochs) = dice.pick(&[(100, 100), (0, 100), (100, 1)]);
         let mut network = Notes::configured(2, max_bytes, |config| {
-            config.max_unwritten = 1;
+            config.set_max_unwritten(1);
             config.max_message_delay = None;
-            config.max_recent_deltas = max_recent_deltas;
+            config.set_max_recent_deltas(max_recent_deltas);
             config.prune_after_epochs = prune_after_epochs;
         });
         let chunk_bytes = max_bytes / 2;

@@ -106,7 +106,7 @@ fn change_type(dice: &mut Dice, run: &mut Run) {
     }
 
     let max_log_entries = dice.pick(&[1, 100]);
-    let mut network = Boards::configured(1, usize::MAX, |config| config.max_log_entries = max_log_entries);
+    let mut network = Boards::configured(1, usize::MAX, |config| config.set_max_log_entries(max_log_entries));
     let has_count = dice.one_in(2);
     network.change(0, if has_count { add(101) } else { BoardOp::Tags(SetOp::Add(0)) });
     (0..dice.index(3)).for_each(|tag| network.change(0, BoardOp::Tags(SetOp::Add(tag))));

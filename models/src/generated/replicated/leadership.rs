@@ -222,7 +222,7 @@ fn limits_of_proposals(dice: &mut Dice) {
     let mut group = Group::new(dice, 3, &|config| {
         config.raft.max_uncommitted_entries = max_entries;
         config.raft.max_uncommitted_bytes = max_bytes;
-        config.raft.max_gathered_entries = max_gathered;
+        config.raft.set_max_gathered_entries(max_gathered);
         config.raft.max_cached_entries = 4;
     });
     for _ in 0..2 {

@@ -51,12 +51,12 @@ fn run(run: &mut Run) {
         let mut random = run.dice();
         let mut config = config_of(plans(&mut random));
         config.retention = SECOND * random.pick(&[0, 2, 1000]);
-        config.sagas_per_block = random.pick(&[0, 1, 3]);
+        config.set_sagas_per_block(random.pick(&[0, 1, 3]));
         config.max_archive_bytes = random.pick(&[3000, usize::MAX]);
         config.max_sagas = random.pick(&[1, 8, 99]);
         config.max_calls = random.pick(&[2, 99]);
         config.max_restarts = u16::MAX;
-        config.log_entries_per_saga = random.pick(&[0, 1]);
+        config.set_log_entries_per_saga(random.pick(&[0, 1]));
         let mut world = World {
             run,
             random,

@@ -76,7 +76,7 @@ fn simulate(run: &mut Run) {
     let mut config = Config::new(ClusterId(1), NODES, graphs.iter().map(Graph::definition));
     config.resend_interval = Delay::exactly(SECOND * random.pick(&[1, 7]));
     config.max_sagas = random.pick(&[1, 2, 3]);
-    config.max_log_entries = 6 * config.max_sagas as u64 + random.pick(&[0, 9]);
+    config.set_max_log_entries(6 * config.max_sagas as u64 + random.pick(&[0, 9]));
     config.max_input_bytes = 2;
     let host = |me| {
         let member = Member { me, config: config.clone().into() };

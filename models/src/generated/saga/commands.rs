@@ -168,12 +168,12 @@ impl World {
         let config = &mut self.store.config;
         config.plans = deployed.iter().map(|draft| draft.plan()).collect();
         config.nonce += 1;
-        config.sagas_per_block = random.pick(&[0, 1, 2, 2, 3, 4]);
+        config.set_sagas_per_block(random.pick(&[0, 1, 2, 2, 3, 4]));
         config.max_sagas = random.pick(&[5, 99, 99]);
         config.max_archive_bytes = random.pick(&[1500, usize::MAX, usize::MAX]);
         config.max_calls = random.pick(&[1, 3, 6, 99]);
         config.max_restarts = random.pick(&[1, 2, 6]);
-        config.log_entries_per_saga = random.pick(&[0, 1]);
+        config.set_log_entries_per_saga(random.pick(&[0, 1]));
         self.fixture.restart(config, lost_records);
 
         self.answered.extend(self.store.run.calls.drain(..).map(|open| open.call));

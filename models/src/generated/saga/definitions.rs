@@ -203,19 +203,19 @@ fn judge_limits(random: &mut Dice) {
 
     let mut config = saga::Config::new(cluster, definitions.clone());
     config.max_sagas = limits[0];
-    config.max_log_entries = log_entries(limits[0]);
+    config.set_max_log_entries(log_entries(limits[0]));
     let is_valid = limits[0] > 0 && lacking == 0;
     assert_eq!(config.validate().is_ok(), is_valid && copies == 1, "the validity of {config:?}");
 
     let mut config = choreography::Config::new(cluster, NODES, definitions);
     config.max_sagas = limits[0];
-    config.max_log_entries = log_entries(limits[0] * NODES.len());
+    config.set_max_log_entries(log_entries(limits[0] * NODES.len()));
     assert_eq!(config.validate(NODES[0]).is_ok(), is_valid && copies == 1, "the validity of {config:?}");
 
     let mut config = service::Config::new(cluster);
     config.max_keys = limits[0];
     config.max_owners = limits[1];
-    config.max_log_entries = log_entries(limits[0]);
+    config.set_max_log_entries(log_entries(limits[0]));
     assert_eq!(config.validate().is_ok(), is_valid && limits[1] > 0, "the validity of {config:?}");
 
     let plans = vec![Plan::new("order", VERSION, None, chain()).unwrap(); copies];

@@ -36,7 +36,7 @@ fn run(run: &mut Run) {
     let sagas_per_block = random.pick(&[0, 1]);
     let mut old = Group::new(&|_, config| {
         config.member.compact_after_bytes = compact_after_bytes;
-        engine_config(config).sagas_per_block = sagas_per_block;
+        engine_config(config).set_sagas_per_block(sagas_per_block);
     });
     let mut sagas = Vec::new();
     for (returned, status) in [(done(), Status::Completed), (Returned::NotYet(9 * SECOND), Status::Held)] {

@@ -103,8 +103,8 @@ fn vary(config: &mut Config, random: &mut Dice) {
     engine.nonce = random.seed();
     engine.max_calls = random.pick(&[6, 256]);
     engine.max_restarts = random.pick(&[2, 6]);
-    engine.sagas_per_block = random.pick(&[0, 1, 2, 3]);
-    engine.log_entries_per_saga = random.pick(&[0, 1, 16]);
+    engine.set_sagas_per_block(random.pick(&[0, 1, 2, 3]));
+    engine.set_log_entries_per_saga(random.pick(&[0, 1, 16]));
 }
 
 pub(super) const fn is_forwarding(message: &Message) -> bool {
@@ -119,8 +119,8 @@ impl World {
         let deadline = (is_varied && random.one_in(2)).then_some(15 * TICK);
         let plan = Plan::new("order", Version(1), deadline, steps).unwrap();
         let mut engine = workflow::Config::new(ClusterId(1), vec![plan], 7);
-        engine.sagas_per_block = random.pick(&[1, 2, 3]);
-        engine.log_entries_per_saga = random.pick(&[0, 1]);
+        engine.set_sagas_per_block(random.pick(&[1, 2, 3]));
+        engine.set_log_entries_per_saga(random.pick(&[0, 1]));
         callers.retains_all = random.one_in(2);
         if !callers.retains_all {
             engine.retention = TICK;

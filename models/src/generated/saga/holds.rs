@@ -54,7 +54,7 @@ fn run(run: &mut Run) {
         let mut random = run.dice();
         let draft = Draft::random("order", 1, &mut random);
         let mut config = config_of(vec![draft.plan()]);
-        config.log_entries_per_saga = random.pick(&[0, 16]);
+        config.set_log_entries_per_saga(random.pick(&[0, 16]));
         let fixture = Fixture::new(&config);
         let empty = StepSet::EMPTY;
         let mut world = World {

@@ -51,7 +51,7 @@ fn simulate(run: &mut Run) {
     let mut random = run.dice();
     let mut config = Config::new(ClusterId(1), []);
     config.max_sagas = random.pick(&[2, 3, 4]);
-    config.max_log_entries = 2 * config.max_sagas as u64 + random.pick(&[0, 3, 15]);
+    config.set_max_log_entries(2 * config.max_sagas as u64 + random.pick(&[0, 3, 15]));
     config.max_input_bytes = random.pick(&[3, usize::MAX]);
     let mut member = Member { me: ME, config: config.into() };
     Machine::fit_to_records(&mut member, COMMAND_BYTES);
@@ -200,7 +200,10 @@ impl World<'_> {
         assert_same(&outputs.notices, &std::mem::take(&mut self.reference.notices), cause);
         assert_same(&outputs.sent, &std::mem::take(&mut self.reference.sent), cause);
         assert_eq!(self.host.timers, self.reference.timers(), "the timers after {cause:?}");
-        assert!(self.host.machine.log_entries() <= self.config.max_log_entries, "the log must stay bounded");
+        assert!(
+            self.host.machine.log_entries() <= self.config.max_log_entries(),
+            "the log must stay bounded"
+        );
         for record in &outputs.records {
             assert!(Machine::size_bytes(record) <= COMMAND_BYTES, "{record:?} must fit into a command");
         }

@@ -57,7 +57,7 @@ fn run(run: &mut Run) {
         let plan = |version, deadline| Plan::new("order", version, deadline, vec![step.clone()]).unwrap();
         let mut config = config_of(vec![plan(TIMED, Some(DEADLINE)), plan(Version(2), None)]);
         config.max_calls = 1;
-        config.sagas_per_block = random.pick(&[0, 1]);
+        config.set_sagas_per_block(random.pick(&[0, 1]));
         let mut world = World {
             run,
             fixture: Fixture::new(&config),

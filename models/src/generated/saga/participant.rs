@@ -204,7 +204,10 @@ impl View<'_> {
             .iter()
             .filter(|notice| matches!(notice, Notice::Accepted { .. } | Notice::Refused { .. }));
         assert!(replies.eq(&reply), "expected {reply:?} after {input:?}, but found {notices:?}");
-        assert!(self.host.machine.log_entries() <= self.config.max_log_entries, "the log must stay bounded");
+        assert!(
+            self.host.machine.log_entries() <= self.config.max_log_entries(),
+            "the log must stay bounded"
+        );
     }
 
     /// A restart repeats each notice that the application may have missed.

@@ -47,8 +47,8 @@ fn run(run: &mut Run) {
     let draft = Draft::random("order", 1, &mut random);
     let mut config = config_of(vec![draft.plan()]);
     config.retention = 9 * SECOND;
-    config.sagas_per_block = random.pick(&[1, 2, 3]);
-    config.log_entries_per_saga = 0;
+    config.set_sagas_per_block(random.pick(&[1, 2, 3]));
+    config.set_log_entries_per_saga(0);
     let level = random.pick(&[0, 1, 2, 2]);
     let fixture = Fixture::new(&config);
     let mut world =

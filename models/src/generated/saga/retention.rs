@@ -18,8 +18,8 @@ fn config(sagas_per_block: usize, deadline: Option<Duration>) -> Config {
     let steps = vec![PlanStep::new("charge", Kind::Pivot, Work::Call, Vec::new())];
     let mut config = config_of(vec![Plan::new("order", Version(1), deadline, steps).unwrap()]);
     config.retention = RETENTION;
-    config.sagas_per_block = sagas_per_block;
-    config.log_entries_per_saga = 1;
+    config.set_sagas_per_block(sagas_per_block);
+    config.set_log_entries_per_saga(1);
     config
 }
 

@@ -41,7 +41,7 @@ fn run(run: &mut Run) {
     config.max_owners = random.pick(&[1, 2, 3]);
     config.max_keys = random.pick(&[3, 6, 20]);
     config.max_input_bytes = 2;
-    config.max_log_entries = 2 * config.max_keys as u64 + random.pick(&[0, 5]);
+    config.set_max_log_entries(2 * config.max_keys as u64 + random.pick(&[0, 5]));
     let member = Member { me: ME, config: config.clone().into() };
     let mut host = Host::<Machine>::new(member.clone(), |notice| matches!(notice, Notice::Rejected { .. }));
     let mut reference = Reference {
@@ -140,7 +140,7 @@ impl Reference {
         assert_same(&outputs.sent, &answers.collect::<Vec<_>>(), &input);
         assert_same(&outputs.notices, &take(&mut self.notices), &input);
         assert_eq!(host.machine.keys().collect::<BTreeMap<_, _>>(), self.stages, "the keys after {input:?}");
-        assert!(host.machine.log_entries() <= self.config.max_log_entries, "the log must stay bounded");
+        assert!(host.machine.log_entries() <= self.config.max_log_entries(), "the log must stay bounded");
     }
 
     fn has_room_for(&self, owner: NodeId) -> bool {

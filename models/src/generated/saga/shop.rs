@@ -81,8 +81,8 @@ impl Shop {
     pub(super) fn new(mut random: Dice) -> Self {
         let mut config = config_of(plans());
         config.max_restarts = 1000;
-        config.sagas_per_block = random.pick(&[0, 2]);
-        config.log_entries_per_saga = random.pick(&[0, 16]);
+        config.set_sagas_per_block(random.pick(&[0, 2]));
+        config.set_log_entries_per_saga(random.pick(&[0, 16]));
         Self {
             random,
             fixture: Fixture::new(&config),

@@ -102,7 +102,7 @@ impl DiskSpec {
         let mut raft = raft::Config::new(ClusterId(1), (0..nodes).map(NodeId));
         raft.pre_vote = false;
         raft.check_quorum = false;
-        raft.max_gathered_entries = 1;
+        raft.set_max_gathered_entries(1);
         raft.trailing_entries = 0;
         let mut config = Config::new(raft);
         config.max_version = 0;

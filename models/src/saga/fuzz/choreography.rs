@@ -177,7 +177,7 @@ impl Subject for OneParticipant {
         let mut config = Config::new(ClusterId(1), (0..NODES).map(NodeId), definitions);
         pick::limits(u, [&mut config.max_sagas, &mut config.max_input_bytes])?;
         if config.max_sagas < 16 {
-            config.max_log_entries = config.max_sagas as u64 * 2 * NODES + u.int_in_range(0..=4)?;
+            config.set_max_log_entries(config.max_sagas as u64 * 2 * NODES + u.int_in_range(0..=4)?);
         }
         Ok(Self { member: Member { me, config: Arc::new(config) } })
     }

@@ -35,7 +35,7 @@ impl OneOrchestrator {
         config.min_epoch = Epoch(u.int_in_range(1..=2)?);
         pick::limits(u, [&mut config.max_sagas, &mut config.max_input_bytes])?;
         if config.max_sagas < 16 {
-            config.max_log_entries = config.max_sagas as u64 * 2 + u.int_in_range(0..=4)?;
+            config.set_max_log_entries(config.max_sagas as u64 * 2 + u.int_in_range(0..=4)?);
         }
         Ok(config)
     }

@@ -66,7 +66,7 @@ impl Subject for OneService {
         let mut config = Config::new(ClusterId(1));
         pick::limits(u, [&mut config.max_owners, &mut config.max_keys, &mut config.max_input_bytes])?;
         if config.max_keys < 16 {
-            config.max_log_entries = config.max_keys as u64 * 2 + u.int_in_range(0..=4)?;
+            config.set_max_log_entries(config.max_keys as u64 * 2 + u.int_in_range(0..=4)?);
         }
         Ok(Self { config: Arc::new(config) })
     }
@@ -111,7 +111,7 @@ impl Subject for OneService {
     }
 
     fn check_limits(&self, machine: &Service) -> Result<(), String> {
-        at_most("log entries", machine.log_entries(), self.config.max_log_entries)?;
+        at_most("log entries", machine.log_entries(), self.config.max_log_entries())?;
         at_most("keys", machine.keys().len(), self.config.max_keys)
     }
 

@@ -36,12 +36,14 @@ fn arbitrary_world(u: &mut Unstructured<'_>) -> Drawn<SagaSpec> {
     Ok(spec
         .configured(|config| {
             if short {
-                (config.max_sagas, config.max_log_entries) = (2, 6);
+                config.max_sagas = 2;
+                config.set_max_log_entries(6);
             }
         })
         .with_service_config(|config| {
             if short {
-                (config.max_keys, config.max_log_entries) = (8, 16);
+                config.max_keys = 8;
+                config.set_max_log_entries(16);
             }
         }))
 }

@@ -130,7 +130,7 @@ impl Spec for ChildrenSpec {
             let plan = Plan::new(CHILD_PLAN, version, Some(TICK), chain(&[UNDOABLE], &[]).steps);
             config.plans.push(plan.map_err(RecoverError::config)?);
         }
-        config.sagas_per_block = 1;
+        config.set_sagas_per_block(1);
         // The parent takes the only slot, and its child must start all the same.
         config.max_sagas = 1;
         Engine::recover(member, disk, applied)

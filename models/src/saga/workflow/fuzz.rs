@@ -138,7 +138,7 @@ impl Subject for OneEngine {
         let mut member = spec.member(&spec.steps).map_err(|_| arbitrary::Error::IncorrectFormat)?;
         let config = Arc::make_mut(&mut member.config);
         (config.max_sagas, config.max_saga_bytes) = (u.int_in_range(1..=3)?, u.int_in_range(1..=32)?);
-        config.sagas_per_block = config.max_saga_bytes % 3;
+        config.set_sagas_per_block(config.max_saga_bytes % 3);
         Ok(Self(member))
     }
 

@@ -65,7 +65,7 @@ pub(super) fn raft_member(me: NodeId) -> raft::Member {
     config.check_quorum = false;
     config.eager_commit = false;
     config.max_inflight_messages = 1;
-    config.max_gathered_entries = 1;
+    config.set_max_gathered_entries(1);
     raft::Member { me, config: Arc::new(config) }
 }
 
@@ -88,7 +88,7 @@ impl Spec for OnRaftSpec {
     fn recover(&self, node: NodeId, disk: &ImageOf<Self>, _: u64) -> Result<EngineOnRaft, RecoverError> {
         let mut engine = self.workflow.member(&self.workflow.steps)?;
         engine.me = ENGINE;
-        Arc::make_mut(&mut engine.config).sagas_per_block = 1;
+        Arc::make_mut(&mut engine.config).set_sagas_per_block(1);
         let mut member = Member::new(raft_member(node), ENGINE, engine);
         member.max_level = if node == REPLICAS[0] { u8::MAX } else { 0 };
         member.compact_after_bytes = u64::MAX;

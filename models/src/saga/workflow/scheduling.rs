@@ -200,7 +200,7 @@ impl Spec for SchedulingSpec {
 
     fn recover(&self, _: NodeId, disk: &ImageOf<Self>, applied: u64) -> Result<Engine, RecoverError> {
         let mut member = self.workflow.member(self.registered.as_ref().unwrap_or(&self.workflow.steps))?;
-        Arc::make_mut(&mut member.config).sagas_per_block = self.sagas_per_block;
+        Arc::make_mut(&mut member.config).set_sagas_per_block(self.sagas_per_block);
         Engine::recover(member, disk, applied)
     }
 

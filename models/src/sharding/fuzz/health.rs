@@ -152,7 +152,7 @@ impl Fixture {
     fn new(settings: u8) -> Result<Self, String> {
         let mut timing = Timing::default();
         timing.heartbeat_interval = INTERVAL;
-        timing.report_interval = INTERVAL;
+        timing.set_report_interval(INTERVAL);
         timing.stuck_after = Duration::from_secs(1);
         timing.down_after = Duration::from_secs(6);
         validate_timing(&timing).map_err(|error| error.to_string())?;

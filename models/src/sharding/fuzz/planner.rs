@@ -62,7 +62,7 @@ fn arbitrary_start(u: &mut Unstructured<'_>) -> Drawn<(Goals, Vec<Change>)> {
     goals.tolerance_percent = *u.choose(&[20, 5, 0])?;
     goals.min_shard_weight = *u.choose(&[2000, 500])?;
     goals.max_shard_weight = *u.choose(&[u64::MAX, 4000])?;
-    goals.slot_weight = u.int_in_range(0..=1)?;
+    goals.set_slot_weight(u.int_in_range(0..=1)?);
     goals.max_moves = u.int_in_range(1..=4)?;
     let mut changes = Vec::new();
     let nodes = u.int_in_range(1..=4)?;

@@ -25,7 +25,7 @@ fn arbitrary_world(u: &mut Unstructured<'_>) -> Drawn<TccSpec> {
     Ok(spec.configured(|config| {
         config.max_attempts = if on(4) { 2 } else { 1 };
         config.commit.max_tombstones = if on(5) { 1 } else { 64 };
-        config.commit.journal_slack = if on(6) { 1 } else { 64 };
-        config.commit.numbers_reserved = if on(7) { 3 } else { 1 };
+        config.commit.set_journal_slack(if on(6) { 1 } else { 64 });
+        config.commit.set_numbers_reserved(if on(7) { 3 } else { 1 });
     }))
 }

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::clock::Epoch;
-use crate::config::{ConfigError, require};
+use crate::config::{ConfigError, require, tuning};
 use crate::id::{ClusterId, NodeId};
 use crate::time::Delay;
 
@@ -37,19 +37,23 @@ pub struct Config {
     /// The most deltas that are retained for nodes that lack them. A node that lacks earlier ones gets a patch, whose computation
     /// takes time in proportion to the state. With the [codec](crate::machine::Context::codec) of a driver, the deltas are retained in their
     /// encoded form, and take at most 8 MiB. A restart retains only those of about the last 16,000 written or removed entries.
-    pub max_recent_deltas: usize,
+    #[cfg_attr(feature = "serde", serde(default = "max_recent_deltas"))]
+    pub(crate) max_recent_deltas: usize,
     /// The most changes that wait for the disk. Further ones of the application are refused, and those of other nodes are requested
     /// again later.
-    pub max_unwritten: usize,
+    #[cfg_attr(feature = "serde", serde(default = "max_unwritten"))]
+    pub(crate) max_unwritten: usize,
     /// The most entries in the log. Then the whole state is written, and the log is discarded. With the
     /// [codec](crate::machine::Context::codec) of a driver, that also happens once the log exceeds 4 MiB and about three times the state.
-    pub max_log_entries: u64,
+    #[cfg_attr(feature = "serde", serde(default = "max_log_entries"))]
+    pub(crate) max_log_entries: u64,
     /// The most replicas, retired ones included. Further admissions are refused. Use the same limit on all nodes. If
     /// concurrent admissions at two nodes exceed it together, these nodes reject each other until the limit is raised.
     pub max_replicas: usize,
     /// Tombstones are collected after so many events. In a state with lists, each removed entry counts as one too. A collection
     /// takes time in proportion to the state.
-    pub collect_after_events: u64,
+    #[cfg_attr(feature = "serde", serde(default = "collect_after_events"))]
+    pub(crate) collect_after_events: u64,
     /// A node prunes its epochs after so many runs with changes. Each member then receives the whole state. A
     /// [backup](super#backups) is recent for at least so many runs.
     ///
@@ -58,15 +62,40 @@ pub struct Config {
     /// What a node lacks is sent again only after so many sync intervals; after repeated losses, up to four times as many. With 0,
     /// each request is answered in full.
     #[cfg_attr(feature = "serde", serde(default = "resend_after_intervals"))]
-    pub resend_after_intervals: u32,
+    pub(crate) resend_after_intervals: u32,
     /// Each pruning appends the whole state to the log. After so many, the log before the last one is discarded.
     #[cfg_attr(feature = "serde", serde(default = "discard_after_prunings"))]
-    pub discard_after_prunings: u32,
+    pub(crate) discard_after_prunings: u32,
     /// The most members to which a replica relays a change, and which it asks in one sync interval. Its own changes go to one more.
     /// With no more other members than this, each replica sends to all: see [large groups](super#large-groups). Nodes with different
     /// values converge, but send more messages.
     #[cfg_attr(feature = "serde", serde(default = "fan_out"))]
     pub fan_out: usize,
+}
+
+tuning!(Config {
+    max_recent_deltas / set_max_recent_deltas: usize,
+    max_unwritten / set_max_unwritten: usize,
+    max_log_entries / set_max_log_entries: u64,
+    collect_after_events / set_collect_after_events: u64,
+    resend_after_intervals / set_resend_after_intervals: u32,
+    discard_after_prunings / set_discard_after_prunings: u32,
+});
+
+const fn max_recent_deltas() -> usize {
+    1024
+}
+
+const fn max_unwritten() -> usize {
+    1 << 16
+}
+
+const fn max_log_entries() -> u64 {
+    1 << 16
+}
+
+const fn collect_after_events() -> u64 {
+    4096
 }
 
 /// The default is 2 because the sync timer may already be running when we send, so the first interval can end
@@ -109,11 +138,11 @@ impl Config {
             replicas,
             sync_interval: Delay::between(Duration::from_secs(1), Duration::from_millis(1500)),
             max_message_delay: Some(Duration::from_secs(120)),
-            max_recent_deltas: 1024,
-            max_unwritten: 1 << 16,
-            max_log_entries: 1 << 16,
+            max_recent_deltas: max_recent_deltas(),
+            max_unwritten: max_unwritten(),
+            max_log_entries: max_log_entries(),
             max_replicas: 1024,
-            collect_after_events: 4096,
+            collect_after_events: collect_after_events(),
             prune_after_epochs: Self::ADAPTIVE_PRUNING,
             resend_after_intervals: resend_after_intervals(),
             discard_after_prunings: discard_after_prunings(),

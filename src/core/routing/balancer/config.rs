@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use crate::config::{ConfigError, require};
+use crate::config::{ConfigError, require, tuning};
 use crate::routing::health;
 
 /// How a balancer chooses among the eligible endpoints.
@@ -32,7 +32,7 @@ pub enum Strategy {
     ///
     /// If the weights differ, the first endpoint is drawn by weight. The second wins only if it is better by twice the ratio of
     /// their weights. Otherwise mere noise in the latencies would move all calls to a canary, or away from it. A lighter endpoint
-    /// wins only against a product of at least [`Config::failure_latency`].
+    /// wins only against a product of at least 1 s, the least latency that a failed call counts as.
     ///
     /// That last rule is for a broken canary, which can be very fast.
     #[default]
@@ -74,10 +74,10 @@ pub struct Config {
     pub max_load_percent: Option<u32>,
     /// For [`Strategy::PeakEwma`]: the time in which a peak loses half of its effect; above 0. Default: 5 seconds.
     #[cfg_attr(feature = "serde", serde(deserialize_with = "crate::time::text::duration"))]
-    pub half_life: Duration,
+    pub(crate) half_life: Duration,
     /// For [`Strategy::PeakEwma`]: a failed call counts as at least this slow. Default: 1 second.
     #[cfg_attr(feature = "serde", serde(deserialize_with = "crate::time::text::duration"))]
-    pub failure_latency: Duration,
+    pub(crate) failure_latency: Duration,
     /// A call that is cancelled after at least this long counts as failed. Default: 5 seconds.
     ///
     /// A timeout of a `driver::admission::SharedPolicy` counts sooner: if it exceeds the latency of the fastest working endpoint.
@@ -88,6 +88,11 @@ pub struct Config {
     /// Checks, ejection and failover.
     pub health: health::Config,
 }
+
+tuning!(Config {
+    half_life / set_half_life: Duration,
+    failure_latency / set_failure_latency: Duration,
+});
 
 impl Default for Config {
     fn default() -> Self {

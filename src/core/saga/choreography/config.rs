@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 pub use crate::config::ConfigError;
-use crate::config::require;
+use crate::config::{require, tuning};
 use crate::id::{ClusterId, NodeId};
 use crate::saga::Definition;
 use crate::saga::config::id_and_version;
@@ -32,7 +32,16 @@ pub struct Config {
     /// The largest input, in bytes. Must be the same at all participants.
     pub max_input_bytes: usize,
     /// The most entries in the log; at least twice [`Self::max_sagas`] for each of [`Self::nodes`].
-    pub max_log_entries: u64,
+    #[cfg_attr(feature = "serde", serde(default = "max_log_entries"))]
+    pub(crate) max_log_entries: u64,
+}
+
+tuning!(Config {
+    max_log_entries / set_max_log_entries: u64,
+});
+
+const fn max_log_entries() -> u64 {
+    1 << 16
 }
 
 impl Config {
@@ -55,7 +64,7 @@ impl Config {
             resend_interval: Delay::between(Duration::from_millis(500), Duration::from_secs(1)),
             max_sagas: 256,
             max_input_bytes: 1 << 16,
-            max_log_entries: 1 << 16,
+            max_log_entries: max_log_entries(),
         }
     }
 
@@ -73,13 +82,27 @@ impl Config {
             require!(self.is_participant(node), "nodes", "does not contain {node}, a participant: add it");
         }
         require!(self.max_sagas > 0, "max_sagas", "is 0, but must be at least 1");
-        let least = (self.max_sagas.saturating_mul(self.nodes.len()) as u64).saturating_mul(2);
+        let least = self.least_log_entries();
         require!(
-            self.max_log_entries >= least,
+            self.log_limit() >= least,
             "max_log_entries",
             "must be at least {least}, twice max_sagas for each participant"
         );
         Ok(())
+    }
+
+    /// The most entries in the log. Applications cannot raise `max_log_entries`, so its default grows with
+    /// `max_sagas`.
+    pub(super) fn log_limit(&self) -> u64 {
+        if self.max_log_entries == max_log_entries() {
+            self.max_log_entries.max(self.least_log_entries())
+        } else {
+            self.max_log_entries
+        }
+    }
+
+    const fn least_log_entries(&self) -> u64 {
+        (self.max_sagas.saturating_mul(self.nodes.len()) as u64).saturating_mul(2)
     }
 
     /// Whether `node` is a participant.

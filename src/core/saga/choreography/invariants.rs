@@ -17,7 +17,7 @@ impl<D: Payload> Participant<D> {
         // If `max_sagas` was lowered, we may have recovered more sagas than it allows. The limit on the log
         // does not hold then.
         let limited = self.sagas.len() <= self.config.max_sagas.saturating_mul(self.config.nodes.len());
-        if self.begun && limited && self.log_entries() > self.config.max_log_entries {
+        if self.begun && limited && self.log_entries() > self.config.log_limit() {
             return Err("the log is longer than its limit");
         }
         self.sagas.iter().try_for_each(|(name, saga)| self.check_saga(*name, saga))?;

@@ -1,7 +1,7 @@
 //! The configuration of a service, with all of its limits.
 
 pub use crate::config::ConfigError;
-use crate::config::require;
+use crate::config::{require, tuning};
 use crate::id::ClusterId;
 
 /// A node and its configuration.
@@ -23,7 +23,16 @@ pub struct Config {
     /// The largest input, in bytes. A call with a larger one is refused for good.
     pub max_input_bytes: usize,
     /// The most entries in the log; at least twice [`Self::max_keys`].
-    pub max_log_entries: u64,
+    #[cfg_attr(feature = "serde", serde(default = "max_log_entries"))]
+    pub(crate) max_log_entries: u64,
+}
+
+tuning!(Config {
+    max_log_entries / set_max_log_entries: u64,
+});
+
+const fn max_log_entries() -> u64 {
+    1 << 18
 }
 
 impl Config {
@@ -36,7 +45,7 @@ impl Config {
             max_owners: 64,
             max_keys: 1 << 16,
             max_input_bytes: 1 << 16,
-            max_log_entries: 1 << 18,
+            max_log_entries: max_log_entries(),
         }
     }
 
@@ -47,12 +56,22 @@ impl Config {
     pub fn validate(&self) -> Result<(), ConfigError> {
         require!(self.max_owners > 0, "max_owners", "is 0, but must be at least 1");
         require!(self.max_keys > 0, "max_keys", "is 0, but must be at least 1");
-        let least = (self.max_keys as u64).saturating_mul(2);
-        require!(
-            self.max_log_entries >= least,
-            "max_log_entries",
-            "must be at least {least}, twice max_keys"
-        );
+        let least = self.least_log_entries();
+        require!(self.log_limit() >= least, "max_log_entries", "must be at least {least}, twice max_keys");
         Ok(())
+    }
+
+    /// The most entries in the log. Applications cannot raise `max_log_entries`, so its default grows with
+    /// `max_keys`.
+    pub(super) fn log_limit(&self) -> u64 {
+        if self.max_log_entries == max_log_entries() {
+            self.max_log_entries.max(self.least_log_entries())
+        } else {
+            self.max_log_entries
+        }
+    }
+
+    const fn least_log_entries(&self) -> u64 {
+        (self.max_keys as u64).saturating_mul(2)
     }
 }

@@ -18,7 +18,7 @@ impl<D: Payload> Service<D> {
         // entries and the old ones in the log, so we allow for `copied` extra entries.
         let limited = self.keys.len() <= self.config.max_keys;
         let copied = self.keys.len() as u64 + 1;
-        if limited && self.log_entries() > self.config.max_log_entries.saturating_add(copied) {
+        if limited && self.log_entries() > self.config.log_limit().saturating_add(copied) {
             return Err("the log is longer than its limit");
         }
         self.keys.iter().try_for_each(|(key, known)| {

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{Plan, Refusal, Workflow};
-use crate::config::{ConfigError, require};
+use crate::config::{ConfigError, require, tuning};
 use crate::id::ClusterId;
 use crate::saga::{StepSet, Version};
 use crate::shared::Shared;
@@ -54,7 +54,7 @@ pub struct Config {
     pub max_archive_bytes: usize,
     /// Ended sagas move to the archive once there are this many. At 0 they never do, and releases without an archive can open the
     /// store. On Raft, the archive begins at level 2.
-    pub sagas_per_block: usize,
+    pub(crate) sagas_per_block: usize,
     /// The most bytes of one saga's input, results and signals together. Under `driver::sagas`, a value counts at most with
     /// its size in postcard, if postcard can hold it.
     ///
@@ -77,7 +77,7 @@ pub struct Config {
     /// of the limit. Such a step holds up the others for at most 10 s, or 60 s before its last restart.
     pub max_restarts: u16,
     /// The log is compacted when it has more entries than this for each retained saga.
-    pub log_entries_per_saga: u64,
+    pub(crate) log_entries_per_saga: u64,
     /// The size limit for an entry of the journal or the archive. On Raft it follows from the largest
     /// command; otherwise there is no limit.
     pub(crate) max_entry_bytes: usize,
@@ -86,6 +86,11 @@ pub struct Config {
     #[cfg(feature = "cbor")]
     pub(crate) has_adaptive_values: bool,
 }
+
+tuning!(Config {
+    sagas_per_block / set_sagas_per_block: usize,
+    log_entries_per_saga / set_log_entries_per_saga: u64,
+});
 
 impl Config {
     /// Runs up to a million sagas of 256 KiB, and retains 256 MiB of ended ones, each for a day. Makes 256 calls at once, and allows
@@ -125,6 +130,16 @@ impl Config {
         require!(self.max_calls > 0, "max_calls", "is 0, but must be at least 1");
         require!(self.max_restarts > 0, "max_restarts", "is 0, but must be at least 1");
         Ok(())
+    }
+
+    /// Lowers the limits for a store on Raft, unless the application has changed them. A new leader reads the
+    /// whole log in one step, which must take much less than an election timeout.
+    pub(crate) fn use_replicated_defaults(&mut self) {
+        let local = Self::new(self.cluster, Vec::new(), self.nonce);
+        if self.max_sagas == local.max_sagas && self.log_entries_per_saga == local.log_entries_per_saga {
+            self.max_sagas = 100_000;
+            self.log_entries_per_saga = 4;
+        }
     }
 
     /// The bytes of `value` that count against [`max_saga_bytes`](Self::max_saga_bytes).

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use crate::config::{ConfigError, require};
+use crate::config::{ConfigError, require, tuning};
 use crate::sharding::Layout;
 
 /// The intervals and timeouts of a node, and the pace of its moves. Safety depends on none of them.
@@ -23,12 +23,16 @@ pub struct Timing {
     /// end, the keys pause for about this long. A disk whose sync takes this long counts as hung.
     pub stuck_after: Duration,
     /// How often a leader measures its shards, and checks whether the preferred leader can take over; 1 s by default.
-    pub report_interval: Duration,
+    pub(crate) report_interval: Duration,
     /// How much a move copies in one step; 256 KiB by default. Keys pause while about two chunks are copied, at the next field's pace.
     pub chunk_bytes: u32,
     /// The most that one move copies in a second; 64 MiB by default.
     pub copy_bytes_per_second: u64,
 }
+
+tuning!(Timing {
+    report_interval / set_report_interval: Duration,
+});
 
 impl Default for Timing {
     fn default() -> Self {

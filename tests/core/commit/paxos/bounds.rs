@@ -163,7 +163,7 @@ fn an_invalid_configuration_is_refused() {
     assert_eq!(check(&|it| it.initial_acceptors = 1), refused("initial_acceptors is 1, but must be 2 to 3"));
     assert_eq!(check(&|it| it.initial_acceptors = 4), refused("initial_acceptors is 4, but must be 2 to 3"));
     let zero = |limit| refused(&format!("{limit} is 0, but must be at least 1"));
-    assert_eq!(check(&|it| it.max_gaps = 0), zero("max_gaps"));
+    assert_eq!(check(&|it| it.set_max_gaps(0)), zero("max_gaps"));
     assert_eq!(check(&|it| it.commit.max_transactions = 0), zero("max_transactions"));
     let mut config = Config::new(ClusterId(7), [L1, L2], A, R);
     config.leaders.clear();

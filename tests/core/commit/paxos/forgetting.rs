@@ -137,7 +137,7 @@ fn an_acceptor_that_missed_a_forget_learns_it_from_others() {
 
 #[test]
 fn an_acceptor_ignores_transactions_beyond_its_limit_of_gaps() {
-    let mut bench = Bench::with(1, 3, |config| config.max_gaps = 2);
+    let mut bench = Bench::with(1, 3, |config| config.set_max_gaps(2));
     for number in [2, 4, 6, 8] {
         bench.deliver_to(A[0], L1, Message::Forget { tx: tx(number) });
     }
@@ -155,7 +155,7 @@ fn an_acceptor_ignores_transactions_beyond_its_limit_of_gaps() {
 #[test]
 fn journals_stay_short_despite_one_unfinished_transaction() {
     let mut bench = Bench::with(2, 3, |config| {
-        config.commit.journal_slack = 4;
+        config.commit.set_journal_slack(4);
         config.commit.max_tombstones = 4;
     });
     bench.votes(R[0], None);

@@ -87,7 +87,7 @@ fn messages_wait_until_their_records_are_durable() {
 
 #[test]
 fn ballots_and_transaction_ids_are_not_reused_after_a_crash() {
-    let mut bench = Bench::with(2, 3, |config| config.commit.numbers_reserved = 2);
+    let mut bench = Bench::with(2, 3, |config| config.commit.set_numbers_reserved(2));
     let mut numbers = Vec::new();
     for _ in 0..6 {
         for _ in 0..3 {

@@ -24,7 +24,7 @@ fn a_full_coordinator_refuses_and_a_full_service_declines() {
 fn journals_and_tombstones_stay_short_over_many_transactions() {
     let mut bench = Bench::with(2, |config| {
         config.commit.max_tombstones = 8;
-        config.commit.journal_slack = 8;
+        config.commit.set_journal_slack(8);
     });
     for round in 0..200 {
         let tx = bench.begin();

@@ -51,7 +51,7 @@ fn an_orchestrator_calls_its_service() {
             // The default log would take tens of thousands of sagas to fill.
             let mut config = config(TWO);
             config.max_sagas = 200;
-            config.max_log_entries = 400;
+            config.set_max_log_entries(400);
             Either::Left(member(me, config))
         }
         _ => Either::Right(member(me, service::Config::new(CLUSTER))),

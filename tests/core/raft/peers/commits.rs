@@ -11,7 +11,7 @@ use super::{defaults, plain};
 /// Proposals are appended at once, although the disk does not work.
 fn without_gathering(config: &mut Config) {
     plain(config);
-    config.max_gathered_entries = 1;
+    config.set_max_gathered_entries(1);
 }
 
 /// etcd: `TestLogReplication`. Commands are committed at every node, in one order, across a change of leader.

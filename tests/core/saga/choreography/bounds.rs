@@ -67,7 +67,8 @@ fn a_participant_at_its_limit_rejects_and_joins_later() {
 fn the_log_stays_short_despite_long_sagas_and_crashes() {
     let run = |crash: usize| {
         let mut bench = Bench::with([diamond(OnUnknownOutcome::Retry)], |config| {
-            (config.max_sagas, config.max_log_entries) = (3, 24);
+            config.max_sagas = 3;
+            config.set_max_log_entries(24);
         });
         // The first saga waits for its pivot while many others begin and end.
         bench.set_fates(3, Action::Do, &[Fate::Lost; 3]);

@@ -258,7 +258,10 @@ proptest! {
         crash in 0usize..200,
     ) {
         let plan = diamond_with_tail(OnUnknownOutcome::Probe).with_deadline(LONG);
-        let mut bench = Bench::with([plan], |config| (config.max_sagas, config.max_log_entries) = (2, 16));
+        let mut bench = Bench::with([plan], |config| {
+config.max_sagas = 2;
+config.set_max_log_entries(16);
+});
         bench.nodes.iter_mut().for_each(|node| node.crash_after = Some(crash));
         for (at, input) in inputs {
             bench.step_any(n(at), input);

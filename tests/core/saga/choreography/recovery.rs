@@ -173,7 +173,7 @@ fn an_invalid_configuration_is_refused() {
     assert_eq!(outsider.unwrap_err().to_string(), "nodes does not contain n9, a participant: add it");
     assert_eq!(refused(|config| config.max_sagas = 0), "max_sagas is 0, but must be at least 1");
     assert_eq!(
-        refused(|config| config.max_log_entries = 2047),
+        refused(|config| config.set_max_log_entries(2047)),
         "max_log_entries must be at least 2048, twice max_sagas for each participant"
     );
     let twice = |config: &mut Config| config.definitions.push(config.definitions[0].clone());

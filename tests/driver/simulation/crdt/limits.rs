@@ -19,7 +19,7 @@ fn refused_changes_take_no_room_from_later_ones() {
         let nodes = sim.nodes(1, |boot| {
             let mut setup = setup_of(boot);
             setup.options.limits.requests = INBOX;
-            setup.config.max_unwritten = UNWRITTEN;
+            setup.config.set_max_unwritten(UNWRITTEN);
             Ok(setup.open::<Stock>(boot.directory())?)
         });
         let node = nodes.any();

@@ -24,9 +24,9 @@ fn start(boot: &Boot) -> Result<Queue, Box<dyn std::error::Error>> {
     let sim = boot.sim();
     let mut setup = setup_of(boot);
     let config = &mut setup.config;
-    config.collect_after_events = 32;
-    config.max_recent_deltas = sim.vary("max_recent_deltas", config.max_recent_deltas, &[0, 3]);
-    config.max_log_entries = sim.vary("max_log_entries", config.max_log_entries, &[3, 20]);
+    config.set_collect_after_events(32);
+    config.set_max_recent_deltas(sim.vary("max_recent_deltas", config.max_recent_deltas(), &[0, 3]));
+    config.set_max_log_entries(sim.vary("max_log_entries", config.max_log_entries(), &[3, 20]));
     config.prune_after_epochs = sim.vary("prune_after_epochs", config.prune_after_epochs, &[1, 2]);
     Ok(setup.open(boot.directory())?)
 }

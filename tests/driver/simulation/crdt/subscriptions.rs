@@ -24,7 +24,7 @@ fn a_patch_reports_inserted_and_removed_keys() {
     crate::scenario(0..2).run(async |sim| {
         let nodes = sim.nodes(2, |boot| {
             let mut setup = setup_of(boot);
-            setup.config.max_recent_deltas = 0;
+            setup.config.set_max_recent_deltas(0);
             Ok(setup.open::<Stock>(boot.directory())?)
         });
         let [writer, reader] = [1, 2].map(|id| nodes.get(NodeId(id)));
@@ -48,7 +48,7 @@ fn each_subscriber_receives_exactly_what_it_has_not_read() {
     crate::scenario(0..10).run(async |sim| {
         let nodes = sim.nodes(1, |boot| {
             let mut setup = setup_of(boot);
-            setup.max_pending_keys = MAX_KEYS;
+            setup.set_max_pending_keys(MAX_KEYS);
             Ok(setup.open::<Stock>(boot.directory())?)
         });
         let node = nodes.any();

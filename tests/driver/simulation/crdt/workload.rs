@@ -46,12 +46,16 @@ fn start(boot: &Boot) -> Result<Replica, Box<dyn std::error::Error>> {
     let sim = boot.sim();
     let mut setup = setup_of(boot);
     boot.vary_limits(&mut setup.options.limits);
-    setup.max_pending_keys = sim.vary("max_pending_keys", setup.max_pending_keys, &[2, 5]);
+    setup.set_max_pending_keys(sim.vary("max_pending_keys", setup.max_pending_keys(), &[2, 5]));
     let config = &mut setup.config;
-    config.max_recent_deltas = sim.vary("max_recent_deltas", config.max_recent_deltas, &[0, 3]);
-    config.max_unwritten = max_unwritten(sim).unwrap_or(config.max_unwritten);
-    config.max_log_entries = sim.vary("max_log_entries", config.max_log_entries, &[3, 20]);
-    config.collect_after_events = sim.vary("collect_after_events", config.collect_after_events, &[1, 16]);
+    config.set_max_recent_deltas(sim.vary("max_recent_deltas", config.max_recent_deltas(), &[0, 3]));
+    config.set_max_unwritten(max_unwritten(sim).unwrap_or(config.max_unwritten()));
+    config.set_max_log_entries(sim.vary("max_log_entries", config.max_log_entries(), &[3, 20]));
+    config.set_collect_after_events(sim.vary(
+        "collect_after_events",
+        config.collect_after_events(),
+        &[1, 16],
+    ));
     config.prune_after_epochs = sim.vary("prune_after_epochs", config.prune_after_epochs, &[1, 2]);
     config.fan_out = sim.vary("fan_out", config.fan_out, &[1]);
     Ok(setup.open(boot.directory())?)

@@ -44,7 +44,7 @@ fn an_archived_saga_gives_the_same_replies() {
     scripted(|_| {
         let open = |sagas_per_block| {
             let mut setup = Setup::new().with(&order());
-            setup.config.sagas_per_block = sagas_per_block;
+            setup.config.set_sagas_per_block(sagas_per_block);
             setup.config.max_sagas = 8;
             setup.open(DIRECTORY).unwrap()
         };
@@ -75,7 +75,7 @@ fn a_full_archive_refuses_starts_until_it_expires() {
     scripted(|sim| {
         for life in 0..3 {
             let mut setup = Setup::new().with(&order());
-            setup.config.sagas_per_block = 2;
+            setup.config.set_sagas_per_block(2);
             setup.config.max_archive_bytes = 500;
             setup.config.retention = 10 * SECOND;
             let sagas = setup.open(DIRECTORY).unwrap();
@@ -108,7 +108,7 @@ fn three_replicas_sustain_ten_sagas_a_second() {
             setup.config.retention /= SCALE;
             setup.config.max_archive_bytes /= SCALE as usize;
             setup.config.max_sagas /= SCALE as usize;
-            setup.config.sagas_per_block = 32;
+            setup.config.set_sagas_per_block(32);
             if boot.is_first() {
                 setup.create(boot.directory())?;
             }
@@ -164,7 +164,7 @@ fn sagas_with_different_items_and_retries_pack_densely() {
 fn a_reused_key_names_its_latest_saga() {
     scripted(|sim| {
         let mut setup = Setup::new().with(&order());
-        setup.config.sagas_per_block = 2;
+        setup.config.set_sagas_per_block(2);
         setup.config.retention = 10 * SECOND;
         let sagas = setup.open(DIRECTORY).unwrap();
         let first = finish(&sagas, 1);

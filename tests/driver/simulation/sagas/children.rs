@@ -98,7 +98,7 @@ fn an_accepted_parent_finishes_beside_a_full_archive() {
         let trip = with_stays(Saga::new("trip").signal::<()>("approval", HOUR), &stay(sim, &Log::default()));
         let mut setup = Setup::new().with(&trip).with(&small);
         setup.config.max_archive_bytes = 1;
-        setup.config.sagas_per_block = 1;
+        setup.config.set_sagas_per_block(1);
         let sagas = setup.open(DIRECTORY).unwrap();
         ok(sagas.start(&trip, "t", &cities(&["Rome"])));
         ok(sagas.run(&small, "first", &()));

@@ -15,7 +15,7 @@ fn setup<I>(saga: &Saga<I>, cluster: u64) -> Setup {
     let mut setup =
         Setup::new().with(saga).replicated(ClusterId(cluster), NodeId(1), [(NodeId(1), "localhost:7101")]);
     setup.config.retention = 10 * SECOND;
-    setup.config.sagas_per_block = 2;
+    setup.config.set_sagas_per_block(2);
     setup
 }
 

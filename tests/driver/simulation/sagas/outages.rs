@@ -68,7 +68,7 @@ fn on_a_node(sim: Sim, definitions: &[&Saga<()>], test: impl FnOnce(&Sagas)) {
     let nodes = sim.nodes(1, move |boot| {
         let mut setup = definitions.iter().fold(Setup::new(), Setup::with);
         setup.config.retention = 25 * SECOND;
-        setup.config.sagas_per_block = usize::from(sim.seed() == 0);
+        setup.config.set_sagas_per_block(usize::from(sim.seed() == 0));
         Ok(setup.open(boot.directory())?)
     });
     eventually(|| sim.block_on(nodes.any().call(async |_| ())).ok());

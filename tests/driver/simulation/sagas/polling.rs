@@ -114,7 +114,7 @@ fn each_node_wakes_a_step_and_nothing_else() {
     once(|sim| {
         let saga = Saga::new("s").blocking_step_without_undo("poll", poll);
         let saga = saga.sleep("nap", HOUR).after(&[]).signal::<()>("go", HOUR).after(&[]);
-        let nodes = open_all(&saga, |_, setup| setup.config.sagas_per_block = 1);
+        let nodes = open_all(&saga, |_, setup| setup.config.set_sagas_per_block(1));
         ok(nodes[0].start(&saga, "a", &HOUR));
         for (node, calls) in nodes.iter().zip(2..) {
             ok(node.wake("a", "poll"));

@@ -98,7 +98,7 @@ async fn run_all_shapes(sim: Sim, replicas: usize) {
         if replicas > 1 {
             setup = setup.replicated(boot.cluster(), boot.me(), boot.members());
         }
-        setup.config.sagas_per_block = 4;
+        setup.config.set_sagas_per_block(4);
         if boot.is_first() {
             setup.create(boot.directory())?;
         }

@@ -107,7 +107,7 @@ fn open(boot: &Boot, mut setup: Setup) -> Result<Sagas, StartError> {
     let config = &mut setup.config;
     config.max_calls = sim.vary("max_calls", config.max_calls, &[1, 2]);
     config.max_restarts = sim.vary("max_restarts", config.max_restarts, &[1, 2]);
-    config.log_entries_per_saga = sim.vary("log_entries_per_saga", config.log_entries_per_saga, &[0, 1]);
+    config.set_log_entries_per_saga(sim.vary("log_entries_per_saga", config.log_entries_per_saga(), &[0, 1]));
     if boot.is_first() {
         setup.create(boot.directory())?;
     }

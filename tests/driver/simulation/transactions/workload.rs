@@ -133,8 +133,8 @@ fn varied(boot: &Boot, mut setup: Setup<Transfer>) -> Result<Setup<Transfer>, St
     config.max_transactions =
         sim.vary("max_transactions", config.max_transactions, &[FEWEST_TRANSACTIONS, 8]);
     config.max_tombstones = sim.vary("max_tombstones", config.max_tombstones, &[1, 4]);
-    config.numbers_reserved = sim.vary("numbers_reserved", config.numbers_reserved, &[1, 3]);
-    config.journal_slack = sim.vary("journal_slack", config.journal_slack, &[1, 8]);
+    config.set_numbers_reserved(sim.vary("numbers_reserved", config.numbers_reserved(), &[1, 3]));
+    config.set_journal_slack(sim.vary("journal_slack", config.journal_slack(), &[1, 8]));
     if boot.is_first() {
         setup.create(boot.directory())?;
     }

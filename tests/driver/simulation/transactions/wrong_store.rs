@@ -97,7 +97,7 @@ fn restore_a_backup(alice: &Account, bob: &Account) -> Transactions<i64> {
     answer(yesterday.run(TRANSFER)).unwrap();
     stop!(yesterday);
     let first = bob.await_call("prepare").to_string();
-    let first_of_next_run = Setup::<i64>::new().config.numbers_reserved + 1;
+    let first_of_next_run = Setup::<i64>::new().config.numbers_reserved() + 1;
     bob.state().prepared.insert(format!("{}{first_of_next_run}", first.strip_suffix('1').unwrap()), 5);
     open()
 }

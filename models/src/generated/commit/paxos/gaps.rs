@@ -25,8 +25,8 @@ pub(in super::super) const WATERMARKS: Generator = Generator {
 fn run_gaps(run: &mut Run) {
     let mut dice = run.dice();
     let mut config = Config::new(ClusterId(7), [LEADER], [ACCEPTOR], R);
-    config.max_gaps = dice.pick(&[1, 2, 4]);
-    config.commit.journal_slack = dice.pick(&[1, 8]);
+    config.set_max_gaps(dice.pick(&[1, 2, 4]));
+    config.commit.set_journal_slack(dice.pick(&[1, 8]));
     let mut cluster = Cluster::new(0);
     cluster.add_node(node(ACCEPTOR, &config.clone().into()));
     let tx = |number| TxId { coordinator: LEADER, number };
@@ -39,7 +39,7 @@ fn run_gaps(run: &mut Run) {
         finished.insert(number);
         let ends =
             Vec::from_iter(finished.iter().filter(|it| **it > watermark && !finished.contains(&(*it + 1))));
-        watermark = ends.iter().rev().nth(config.max_gaps).map_or(watermark, |end| **end);
+        watermark = ends.iter().rev().nth(config.max_gaps()).map_or(watermark, |end| **end);
         if dice.one_in(6) {
             cluster.restart(ACCEPTOR);
         }

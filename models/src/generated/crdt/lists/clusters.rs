@@ -25,9 +25,9 @@ pub(super) fn edit_under_faults(dice: &mut Dice, _: &mut Run) {
     let prune_after_epochs = dice.pick(&[1, 100, 100]);
     let fan_out = dice.pick(&[1, 8]);
     let mut network = Boards::configured(nodes, usize::MAX, |config| {
-        config.collect_after_events = 1;
-        config.max_log_entries = 8;
-        config.max_recent_deltas = max_recent_deltas;
+        config.set_collect_after_events(1);
+        config.set_max_log_entries(8);
+        config.set_max_recent_deltas(max_recent_deltas);
         config.prune_after_epochs = prune_after_epochs;
         config.fan_out = fan_out;
     });
@@ -124,7 +124,7 @@ pub(super) fn edit_under_load(dice: &mut Dice, _: &mut Run) {
     let workload =
         dice.pick(&[Workload::Queue, Workload::Moves, Workload::Corrections, Workload::RemovedLists]);
     let mut network = Boards::configured(2, usize::MAX, |config| {
-        config.collect_after_events = 16;
+        config.set_collect_after_events(16);
         config.max_message_delay = None;
     });
     network.change_all(0, (0..ITEMS).map(|item| update(0, IndexOp::Push(item))));

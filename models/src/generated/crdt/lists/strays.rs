@@ -72,7 +72,7 @@ pub(super) fn edit_while_away(dice: &mut Dice, run: &mut Run) {
     // The collection reaches the replica as a delta, as a patch, or in a pruned state.
     let (max_recent_deltas, prune_after_epochs) = dice.pick(&[(100, 100), (0, 100), (100, 1)]);
     let mut network = Boards::configured(2, usize::MAX, |config| {
-        config.max_recent_deltas = max_recent_deltas;
+        config.set_max_recent_deltas(max_recent_deltas);
         config.prune_after_epochs = prune_after_epochs;
         config.max_message_delay = None;
     });
@@ -86,7 +86,7 @@ pub(super) fn edit_while_away(dice: &mut Dice, run: &mut Run) {
     if backup.is_none() {
         network.retire(COLLECTOR, AWAY);
     }
-    network.options(COLLECTOR).collect_after_events = 1;
+    network.options(COLLECTOR).set_collect_after_events(1);
     network.restart(COLLECTOR);
     network.change_all(COLLECTOR, here.edit(1000, dice));
     if let Some(backup) = backup {

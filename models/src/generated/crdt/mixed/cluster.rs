@@ -42,13 +42,13 @@ impl Hazards {
     fn configure(self, config: &mut Config, draw: Draw<'_>) {
         // Only a restored disk needs the second comparison.
         config.max_message_delay = (self.restores || draw(2) == 0).then_some(Duration::from_secs(5));
-        config.max_recent_deltas = [0, 2, 1024][draw(3)];
-        config.max_unwritten = [1, 3, 1024][draw(3)];
-        config.max_log_entries = [1, 4, 16][draw(3)];
-        config.resend_after_intervals = [0, 1, 2][draw(3)];
-        config.discard_after_prunings = [1, 2, 3][draw(3)];
+        config.set_max_recent_deltas([0, 2, 1024][draw(3)]);
+        config.set_max_unwritten([1, 3, 1024][draw(3)]);
+        config.set_max_log_entries([1, 4, 16][draw(3)]);
+        config.set_resend_after_intervals([0, 1, 2][draw(3)]);
+        config.set_discard_after_prunings([1, 2, 3][draw(3)]);
         config.fan_out = [1, 2, 8][draw(3)];
-        config.collect_after_events = if self.collects { [1, 16][draw(2)] } else { u64::MAX };
+        config.set_collect_after_events(if self.collects { [1, 16][draw(2)] } else { u64::MAX });
         config.prune_after_epochs =
             if self.collects { [1, 1, 1, 1, 3, 3, Config::ADAPTIVE_PRUNING][draw(7)] } else { usize::MAX };
     }
@@ -323,7 +323,7 @@ impl Cluster {
             Ok(change) => {
                 self.reference.changes.push(change);
                 application.unanswered.insert(id.0);
-                assert!(application.unanswered.len() <= peer.run.member.config.max_unwritten);
+                assert!(application.unanswered.len() <= peer.run.member.config.max_unwritten());
             }
         }
     }

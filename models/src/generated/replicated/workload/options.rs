@@ -48,7 +48,7 @@ pub(crate) fn raft_config(voters: &[NodeId], dice: &mut Dice) -> raft::Config {
     config.max_command_bytes = dice.pick(&[50, 100, 100, 100]);
     config.max_append_bytes = dice.pick(&[30, 100, 1 << 20]);
     config.max_append_entries = dice.pick(&[1, 3, 1024]);
-    config.max_gathered_entries = dice.pick(&[1, 3, 1024]);
+    config.set_max_gathered_entries(dice.pick(&[1, 3, 1024]));
     config.max_inflight_messages = dice.pick(&[1, 3, 256]);
     config.max_inflight_bytes = dice.pick(&[40, 200, 1 << 20]);
     config.max_uncommitted_entries = dice.pick(&[4, 1024, 1024]);

@@ -177,7 +177,7 @@ impl Site {
         setup.config.vote_timeout = Delay::exactly(VOTE_TIMEOUT);
         setup.config.prepare_timeout = Delay::exactly(10 * VOTE_TIMEOUT);
         setup.config.resend_interval = Delay::exactly(RESEND_INTERVAL);
-        setup.config.journal_slack = 1;
+        setup.config.set_journal_slack(1);
         if !self.state().limits.is_empty() {
             setup.scan_interval = Duration::ZERO;
         }

@@ -55,9 +55,9 @@ pub(super) fn vary(hosted: &mut HostedConfig, dice: &mut Dice) {
     dice.shuffle(&mut hosted.shared);
     hosted.roster.mode = dice.pick(&[Mode::PresumedAbort, Mode::PresumedCommit, Mode::PresumedNothing]);
     hosted.limits.max_calls = dice.pick(&[1, 2, 8]);
-    hosted.config.numbers_reserved = dice.pick(&[1, 3, 1024]);
+    hosted.config.set_numbers_reserved(dice.pick(&[1, 3, 1024]));
     hosted.config.max_tombstones = dice.pick(&[2, 16]);
-    hosted.config.journal_slack = dice.pick(&[1, 64]);
+    hosted.config.set_journal_slack(dice.pick(&[1, 64]));
     hosted.config.max_transactions = dice.pick(&[4, 64, 64]);
     hosted.config.max_bytes = dice.pick(&[16, 1 << 20, 1 << 20]);
 }
