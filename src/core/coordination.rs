@@ -14,7 +14,7 @@
 //! | handle a failure | [`CoordinationError`], [`RecipeError`] |
 //!
 //! Only an event loop of your own needs the machines: [`keyspace::Keyspace`] is the replicated state, [`locks::Contender`] acquires
-//! a lock, and [`Holder`] decides when to renew a lease. [`keyspace::KeyspacePart`] is internal to snapshots.
+//! a lock, and [`Holder`] decides when to renew a lease.
 //!
 //! [`docs/systems/coordination.md`]: ../../quorate/manual/coordination/index.html
 

@@ -16,7 +16,6 @@
 //! # Without the driver
 //! [`EventLog`] is a [state machine](crate::replicated::StateMachine) with an event store: streams of events, atomic appends
 //! with optimistic concurrency, and one order over all streams. It accepts an [`EventCommand`] or an [`EventQuery`].
-//! [`EventLogPart`] is internal to snapshots.
 //!
 //! ```
 //! use quorate::events::{Append, EventAnswer, EventCommand, EventError, EventId, EventLog, EventPosition};
@@ -62,8 +61,13 @@ pub mod projection;
 mod store;
 pub mod window;
 
-pub use log::{EventAnswer, EventCommand, EventLog, EventLogPart, EventQuery, EventResponse};
+pub use log::{EventAnswer, EventCommand, EventLog, EventQuery, EventResponse};
 pub use store::{
     Append, Appended, EventError, EventId, EventLimits, EventPosition, ExpectedVersion, NewEvent, Scan,
     StoredEvent, StreamVersion,
 };
+
+/// Not part of the public API: see `internal/hidden.rs`.
+pub(crate) mod hidden {
+    pub use super::log::EventLogPart;
+}

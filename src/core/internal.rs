@@ -9,6 +9,7 @@
 
 #[cfg(feature = "coordination")]
 pub mod coordination;
+pub mod hidden;
 pub mod node;
 #[cfg(all(feature = "raft", feature = "wire"))]
 pub mod replicated;

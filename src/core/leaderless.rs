@@ -8,13 +8,13 @@
 //! 2. Recover the [`Registers`] of each member from a [`Launch`].
 //! 3. Send a [`Request`] to any member. A [`Notice`] has the result or the [`Error`].
 //!
-//! [`Message`], [`Cell`], [`Entry`], [`Timer`] and the types inside them are internal: an event loop passes and stores them unread.
+//! `Message`, `Cell`, `Entry`, `Timer` and the types inside them are internal: an event loop passes and stores them unread.
 //!
 //! # The protocol
 //! By default each key is a linearizable register (ABD: Attiya, Bar-Noy and Dolev 1995; several writers as in Lynch and
 //! Shvartsman 1997). A register has no compare-and-swap and no transactions: those need consensus.
 //!
-//! - A **write** asks R members for their [`Tag`]s, and stores its value under a higher tag on W members.
+//! - A **write** asks R members for their tags, and stores its value under a higher tag on W members.
 //! - A **read** asks R members for their values. It returns the newest once W members have stored it.
 //! - A **deletion** writes a tombstone. Tombstones are never dropped, so a deleted key stays deleted.
 //! - A **store** counts for quorums only after all members have registered its random id. So a new cluster needs all members
@@ -101,10 +101,17 @@ use stores::Joining;
 use table::Table;
 
 pub use config::{Config, Consistency, Launch, Quorums};
-pub use message::{Body, Cell, Entry, Membership, Message, OperationId, Standing, StoreId, Tag, Version};
-pub use request::{Error, Notice, Rejection, Request, Status, Timer};
+pub use message::Version;
+pub use request::{Error, Notice, Rejection, Request, Status};
 
-/// The cell of the [`Membership`].
+/// Not part of the public API: see `internal/hidden.rs`.
+pub(crate) mod hidden {
+    pub use super::message::{Body, Cell, Entry, Membership, Message, OperationId, Standing, StoreId, Tag};
+    pub use super::request::Timer;
+}
+pub(crate) use hidden::*;
+
+/// The cell that records the members and their stores.
 pub const MEMBERSHIP: CellId = CellId(1);
 
 /// One member: a replica of all registers, and the coordinator of its application's operations. See [the module](self).

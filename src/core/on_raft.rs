@@ -14,7 +14,7 @@
 //! 3. Send the machine's requests to the leader. Its notices arrive inside a [`Notice`].
 //! 4. Wrap each peer outside the group in a [`GroupClient`].
 //!
-//! [`Change`], [`Message`] and [`Timer`] are internal: an event loop passes them on and stores them without
+//! `Change`, [`Message`] and `Timer` are internal: an event loop passes them on and stores them without
 //! looking inside.
 //!
 //! # Which effects wait for a commit
@@ -117,11 +117,17 @@ use crate::replicated::Data;
 use crate::replicated::applier::{Applier, Encoder};
 use crate::shared::Shared;
 
-pub use api::{Message, Notice, Timer};
-pub use change::Change;
+pub use api::{Message, Notice};
 pub use config::{ConfigError, Group, Member};
 pub use group_client::GroupClient;
 pub use managed::{ClientRequest, Managed, Request};
+
+/// Not part of the public API: see `internal/hidden.rs`.
+pub(crate) mod hidden {
+    pub use super::api::Timer;
+    pub use super::change::Change;
+}
+pub(crate) use hidden::*;
 
 use config::ReplicaConfig;
 use disk::Disk;

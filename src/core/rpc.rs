@@ -6,7 +6,7 @@
 //!
 //! In an event loop of your own, run an [`RpcNode`] with a [`Config`], and a new [`Incarnation`] at each start. It is both caller and
 //! callee. A [`Request`] begins, cancels or answers a call. A [`Notice`] asks you to run a handler, or has the result of a call.
-//! [`Message`], [`SessionId`] and [`Timer`] are internal: the loop passes them unread.
+//! `Message`, `SessionId` and [`Timer`] are internal: the loop passes them unread.
 //!
 //! # Example
 //! ```
@@ -46,7 +46,7 @@
 //! the callee still confirms the session, and are sent if it has restarted. This lasts for at most 50 retry intervals.
 //!
 //! # Progress
-//! One message, [`Message::Progress`], lists the calls that the caller still waits for. All other calls up to that moment are over:
+//! One message, `Message::Progress`, lists the calls that the caller still waits for. All other calls up to that moment are over:
 //! the callee releases their answers, abandons their handlers, and ignores their late copies. The list is both acknowledgement and
 //! cancellation, needs no tombstones, and a slow call does not delay the release of later ones.
 //!
@@ -54,7 +54,7 @@
 //! again. So a slow handler or a slow link does not cause large payloads to be repeated.
 //!
 //! On a slow link many probes are on their way, and the reply to each lists the same lost call. So after it has repeated calls, the
-//! caller sends [`Message::Open`] as a *barrier*, and ignores all lists until the reply arrives. On a link that preserves order, one
+//! caller sends `Message::Open` as a *barrier*, and ignores all lists until the reply arrives. On a link that preserves order, one
 //! loss then causes one copy. Reordering can cause further copies, which the callee deduplicates.
 //!
 //! Sources: Birrell and Nelson, "Implementing Remote Procedure Calls", 1984; Lampson, "Reliable Messages and Connection
@@ -91,7 +91,13 @@ use caller::Caller;
 
 pub use config::{Config, Incarnation};
 pub use error::{CallError, Cause};
-pub use message::{CallId, Message, Notice, Request, RunId, SessionId, Timer};
+pub use message::{CallId, Notice, Request, Timer};
+
+/// Not part of the public API: see `internal/hidden.rs`.
+pub(crate) mod hidden {
+    pub use super::message::{Message, RunId, SessionId};
+}
+pub(crate) use hidden::*;
 
 /// The node's only durable state: the `RunId` of its latest incarnation, from which the next restart derives
 /// a different one.

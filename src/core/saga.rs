@@ -16,7 +16,7 @@
 //! | [`Policy`], [`OnUnknownOutcome`] | the timeout and the retries of a step |
 //! | [`Call`], [`Answer`], [`IdempotencyKey`] | carry out steps without a [`Service`] |
 //! | [`SagaState`], [`Resolution`] | inspect and resolve a stuck saga |
-//! | [`Message`], [`Timer`], [`Cell`], [`Entry`], [`Event`], the ids of cells and logs | internal: an event loop passes and stores them unread |
+//! | [`Message`], `Timer`, [`Cell`], [`Entry`], `Event`, the ids of cells and logs | internal: an event loop passes and stores them unread |
 //!
 //! # Sources
 //! After *Sagas* (Garcia-Molina and Salem 1987): a saga is a set of steps, each with a compensation that undoes it. The
@@ -162,7 +162,7 @@ use crate::machine::{Context, Input, InputOf, Machine};
 use crate::shared::Shared;
 
 pub use crate::durable::JOURNAL;
-pub use api::{End, Notice, Rejection, Request, RequestRefusal, Resolution, Timer};
+pub use api::{End, Notice, Rejection, Request, RequestRefusal, Resolution};
 pub use attempts::{Attempt, PerStep};
 pub use canonical::Canonicalized;
 pub use config::{Config, ConfigError, Member};
@@ -170,9 +170,16 @@ pub use definition::{
     Definition, DefinitionError, Kind, MAX_STEPS, OnUnknownOutcome, Policy, Step, StepGraph, StepSet,
 };
 pub use message::{Action, Answer, Call, IdempotencyKey, Message, Outcome};
-pub use progress::{Cause, Event, SagaState};
+pub use progress::{Cause, SagaState};
 pub use recovery::{Cell, EPOCH, Entry, FORGOTTEN};
 pub use service::{Service, Stage};
+
+/// Not part of the public API: see `internal/hidden.rs`.
+pub(crate) mod hidden {
+    pub use super::api::Timer;
+    pub use super::progress::Event;
+}
+pub(crate) use hidden::*;
 
 use progress::Saga;
 use table::SagaTable;

@@ -8,10 +8,10 @@
 //! # Without the driver
 //! Only an event loop of your own needs the other types. None of them does I/O.
 //!
-//! | part | purpose | its commands, replies and snapshots |
+//! | part | purpose | its commands and replies |
 //! |---|---|---|
-//! | [`ShardMap`] | records the owner of each shard, on a Raft group of its own | [`MapCommand`], [`MapResponse`], [`Change`], [`MapPart`] |
-//! | [`Group`] | runs your machine for the shards that it owns | [`GroupCommand`], [`GroupQuery`], [`GroupResponse`], [`GroupPart`] |
+//! | [`ShardMap`] | records the owner of each shard, on a Raft group of its own | [`MapCommand`], [`MapResponse`], [`Change`] |
+//! | [`Group`] | runs your machine for the shards that it owns | [`GroupCommand`], [`GroupQuery`], [`GroupResponse`] |
 //! | [`Router`] | finds owners, and retries commands | [`Ticket`], [`Next`], [`RouteError`] |
 //! | [`Mover`] | migrates a shard | [`MoverCall`], [`Step`], [`StepReply`], [`Export`] |
 //! | [`plan()`] | chooses splits, merges and moves | [`Goals`], [`Plan`], [`Shortfall`] |
@@ -173,10 +173,16 @@ pub use group::Group;
 pub use key::{Key, KeyRange, Partitioning, SLOTS, slot_of};
 pub use keyed::{Keyed, Measure};
 pub use layout::{Epoch, GroupInfo, Layout, MAP, MoveId, MovePhase, NodeInfo, Shard, ShardMove};
-pub use map::{LayoutUpdate, MapCommand, MapPart, MapResponse, MapSnapshot, ShardMap};
+pub use map::{LayoutUpdate, MapCommand, MapResponse, ShardMap};
 pub use mover::{Mover, MoverCall};
 pub use planner::{Goals, Plan, Shortfall, plan};
 pub use router::{Next, RouteError, Router, Ticket};
-pub use snapshot::{GroupPart, GroupSnapshot};
 pub use step::{Export, Obstacle, Step, StepReply};
-pub use table::{Table, TableEntries};
+pub use table::Table;
+
+/// Not part of the public API: see `internal/hidden.rs`.
+pub(crate) mod hidden {
+    pub use super::map::{MapPart, MapSnapshot};
+    pub use super::snapshot::{GroupPart, GroupSnapshot};
+    pub use super::table::TableEntries;
+}

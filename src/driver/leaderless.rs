@@ -40,8 +40,9 @@ use crate::driver::runtime::metrics::Metrics;
 use crate::driver::store::wal_store::WalStore;
 use crate::durable::{Identity, Recover};
 use crate::id::{ClusterId, NodeId};
+use crate::internal::hidden::leaderless::{Cell, Entry};
 use crate::internal::require;
-use crate::leaderless::{Cell, Config, Entry, Launch, Notice, Registers, Rejection, Request};
+use crate::leaderless::{Config, Launch, Notice, Registers, Rejection, Request};
 use crate::wire::Encoding;
 
 pub use crate::leaderless::{Consistency, Error, Status};

@@ -1,6 +1,7 @@
 //! Coverage of participants: the phases, inputs, transitions and outcomes that the checks should reach.
 
-use quorate::saga::choreography::{Answer, Message, Notice, Participant, Refusal, Request, Timer};
+use quorate::internal::hidden::choreography::{Message, Timer};
+use quorate::saga::choreography::{Answer, Notice, Participant, Refusal, Request};
 use quorate::saga::{Action, End, Outcome, Resolution};
 
 use super::ChoreographySpec;

@@ -3,9 +3,8 @@
 
 use quorate::durable::Image;
 use quorate::id::NodeId;
-use quorate::saga::choreography::{
-    Cell, Entry, Event, Facts, GlobalSagaId, JOURNAL, LOW_WATERMARKS, Message, Publication, SagaState,
-};
+use quorate::internal::hidden::choreography::{Cell, Entry, Event, Message, Publication};
+use quorate::saga::choreography::{Facts, GlobalSagaId, JOURNAL, LOW_WATERMARKS, SagaState};
 use quorate::saga::{SagaId, StepId, StepSet};
 use smallvec::SmallVec;
 

@@ -1,8 +1,10 @@
 //! Observes each event: updates the history and checks the safety properties.
 
 use quorate::durable::Record;
+use quorate::internal::hidden;
+use quorate::internal::hidden::choreography::{Entry, Event as Fact, Timer};
 use quorate::ledger::Output;
-use quorate::saga::choreography::{Call, Entry, Event as Fact, GlobalSagaId, Notice, Request, Timer};
+use quorate::saga::choreography::{Call, GlobalSagaId, Notice, Request};
 use quorate::saga::{Action, Definition, End, Kind, Resolution, StepId, StepSet};
 use quorate::time::Delay;
 
@@ -140,7 +142,7 @@ fn has_expected_effects(past: &SagaHistory, plan: &Definition, end: End) -> bool
 fn observe_record(
     spec: &ChoreographySpec,
     seen: &Observed<'_>,
-    record: &Record<quorate::saga::choreography::Cell, Entry<()>>,
+    record: &Record<hidden::choreography::Cell, Entry<()>>,
     history: &mut History,
 ) -> Result<(), &'static str> {
     record.appended().try_for_each(|(_, entry)| observe_entry(spec, seen, entry, history))

@@ -3,8 +3,9 @@
 //! Each constant is the name of a property and states its claim. The *premise* that `all` attaches to it
 //! describes the situation in which the claim says something, and the checks must reach that situation.
 
+use quorate::internal::hidden::choreography::{Event as Fact, Message, Publication, Timer};
 use quorate::ledger::Output;
-use quorate::saga::choreography::{Event as Fact, Message, Notice, Publication, Request, Timer};
+use quorate::saga::choreography::{Notice, Request};
 use quorate::saga::{Action, End, Kind};
 
 use super::application::is_compensating;
@@ -199,7 +200,7 @@ fn is_late_answer(seen: &Observed<'_>, _: &History) -> bool {
 }
 
 fn persists_outcome(seen: &Observed<'_>) -> bool {
-    use quorate::saga::choreography::Entry;
+    use quorate::internal::hidden::choreography::Entry;
     seen.durable.iter().flat_map(|record| record.appended()).any(|(_, entry)| {
         matches!(
             entry,

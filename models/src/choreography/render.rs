@@ -1,8 +1,9 @@
 //! Short text for participants and messages, for traces.
 
 use quorate::durable::Record;
+use quorate::internal::hidden::choreography::{Entry, Message, Publication};
 use quorate::saga::StepSet;
-use quorate::saga::choreography::{Entry, Facts, Message, Participant, Publication};
+use quorate::saga::choreography::{Facts, Participant};
 
 use super::ChoreographySpec;
 use quorate_check::spec::Shown;

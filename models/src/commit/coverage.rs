@@ -4,6 +4,7 @@ use quorate::commit::coordinator::{self, Notice as FromCoordinator};
 use quorate::commit::participant::{self, Notice as FromParticipant, Refusal};
 use quorate::commit::{Mode, Outcome, Rejection, Vote};
 use quorate::either::{Either, Notice, Notice::Left, Notice::Right};
+use quorate::internal::hidden;
 
 use super::{CommitSpec, Message, Node};
 use quorate_check::coverage::{CRASHED, FLUSHED, Labels, START, UNLISTED, Vocabulary};
@@ -123,7 +124,7 @@ labels! {
         Event::Requested(Either::Left(coordinator::Request::WriteOff { .. })) => "write off",
         Event::Requested(Either::Left(coordinator::Request::Query { .. })) => "query",
         Event::Requested(Either::Left(_)) => "cancel",
-        Event::Expired(Either::Left(coordinator::Timer::Votes)) => "votes timeout",
+        Event::Expired(Either::Left(hidden::coordinator::Timer::Votes)) => "votes timeout",
         Event::Expired(Either::Left(_)) => "resend timeout",
         Event::Received { message: Message::Vote { vote: Vote::Yes, .. }, .. } => "Vote yes",
         Event::Received { message: Message::Vote { vote: Vote::No, .. }, .. } => "Vote no",
@@ -136,7 +137,7 @@ labels! {
 
 labels! {
     TO_PARTICIPANTS = fn participant_input(event: &Event<'_, CommitSpec>) {
-        Event::Expired(Either::Right(participant::Timer::Prepare)) => "prepare timeout",
+        Event::Expired(Either::Right(hidden::participant::Timer::Prepare)) => "prepare timeout",
         Event::Expired(Either::Right(_)) => "inquiry timeout",
         Event::Requested(Either::Right(participant::Request::Vote { vote: Vote::Yes, .. })) => "vote: yes",
         Event::Requested(Either::Right(participant::Request::Vote { vote: Vote::No, .. })) => "vote: no",

@@ -18,6 +18,7 @@ use quorate::internal::commit::{
     Action, Answer, Call, CallFailure, CallLimits, CallSuccess, Catalog, Dispatcher, Error, Event as Report,
     Host, Notice, Owner, Receipt, Request, Roster, Slot, Timer,
 };
+use quorate::internal::hidden;
 use quorate::ledger::Output;
 use quorate::time::Time;
 use serde::{Deserialize, Serialize};
@@ -421,6 +422,6 @@ impl Spec for ResourcesSpec {
     /// Only the vote timeout may fire. Local messages are never lost, so nothing needs retransmitting, and
     /// ticks are modelled as `Step::Tick` so that their number can be bounded.
     fn can_expire(&self, _: NodeId, timer: &TimerOf<Self>) -> bool {
-        *timer == Timer::Main(coordinator::Timer::Votes)
+        *timer == Timer::Main(hidden::coordinator::Timer::Votes)
     }
 }

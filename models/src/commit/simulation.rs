@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate::commit::{Mode, Outcome, TxId, Vote, coordinator, participant};
 use quorate::either::{Either, Notice};
 use quorate::id::{NodeId, RequestId};
+use quorate::internal::hidden;
 use quorate::time::Delay;
 
 use super::application::{operator_requests, participant_requests};
@@ -167,8 +168,8 @@ impl Simulated for CommitSpec {
 
     fn timer_delay(&self, timer: TimerOf<Self>) -> Delay {
         match timer {
-            Either::Left(coordinator::Timer::Votes) => self.config.vote_timeout,
-            Either::Right(participant::Timer::Prepare) => self.config.prepare_timeout,
+            Either::Left(hidden::coordinator::Timer::Votes) => self.config.vote_timeout,
+            Either::Right(hidden::participant::Timer::Prepare) => self.config.prepare_timeout,
             _ => self.config.resend_interval,
         }
     }

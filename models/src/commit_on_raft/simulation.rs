@@ -3,10 +3,12 @@
 
 use std::time::Duration;
 
-use quorate::commit::{self, Mode, Vote, coordinator, participant};
+use quorate::commit::{self, Mode, Vote, participant};
 use quorate::either::Either;
 use quorate::id::{NodeId, RequestId};
-use quorate::on_raft::{Request, Timer};
+use quorate::internal::hidden;
+use quorate::internal::hidden::on_raft::Timer;
+use quorate::on_raft::Request;
 use quorate::raft;
 use quorate::time::Delay;
 
@@ -143,8 +145,8 @@ impl Simulated for CommitOnRaftSpec {
                 Delay::exactly(raft.heartbeat_interval)
             }
             Either::Left(Timer::Raft(_)) => raft.election_timeout,
-            Either::Left(Timer::Inner(coordinator::Timer::Votes)) => commit.vote_timeout,
-            Either::Right(participant::Timer::Prepare) => commit.prepare_timeout,
+            Either::Left(Timer::Inner(hidden::coordinator::Timer::Votes)) => commit.vote_timeout,
+            Either::Right(hidden::participant::Timer::Prepare) => commit.prepare_timeout,
             _ => commit.resend_interval,
         }
     }

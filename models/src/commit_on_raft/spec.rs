@@ -6,6 +6,7 @@ use quorate::commit::{self, Mode, TxId, Vote, coordinator, participant};
 use quorate::durable::{Image, Recover, RecoverError};
 use quorate::either::Either;
 use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::internal::hidden;
 use quorate::on_raft::{Group, Member, Request};
 use quorate::raft::{self, Cell, HARD_STATE, Term};
 use serde::{Deserialize, Serialize};
@@ -246,7 +247,7 @@ impl Spec for CommitOnRaftSpec {
         let rank = |action: &&ActionOf<Self>| match action {
             Action::Flush(_) | Action::Inbox(..) => 0,
             Action::Deliver(..) => 1,
-            Action::Fire(node, Either::Left(quorate::on_raft::Timer::Raft(timer)), _)
+            Action::Fire(node, Either::Left(hidden::on_raft::Timer::Raft(timer)), _)
                 if *node == NodeId(0) =>
             {
                 match (leads, timer) {
@@ -268,7 +269,7 @@ impl Spec for CommitOnRaftSpec {
     }
 
     fn can_expire(&self, id: NodeId, timer: &TimerOf<Self>) -> bool {
-        let campaigns = matches!(timer, Either::Left(quorate::on_raft::Timer::Raft(raft::Timer::Election)));
+        let campaigns = matches!(timer, Either::Left(hidden::on_raft::Timer::Raft(raft::Timer::Election)));
         !campaigns || !self.is_witness(id)
     }
 

@@ -5,10 +5,11 @@ mod replicas;
 
 use arbitrary::{Result as Drawn, Unstructured};
 use quorate::clock::Epoch;
-use quorate::crdt::sync::{Cell, Changes, Message, Request};
+use quorate::crdt::sync::{Cell, Changes, Request};
 use quorate::crdt::{Crdt, Delta, MapOp, Replica};
 use quorate::durable::Record;
 use quorate::id::NodeId;
+use quorate::internal::hidden::sync::Message;
 
 use super::lists::Lists;
 use super::records::{self, Newer, Older};

@@ -6,9 +6,10 @@
 use std::collections::BTreeMap;
 
 use quorate::clock::{Actor, CausalContext};
-use quorate::crdt::sync::{Changes, Digest, Generation, Message, Notice, Request};
+use quorate::crdt::sync::{Changes, Digest, Notice, Request};
 use quorate::crdt::{Crdt, Delta, DotStore};
 use quorate::id::{NodeId, Permutation, Permute};
+use quorate::internal::hidden::sync::{Generation, Message};
 use quorate::ledger::Output;
 
 use super::releases::in_older_form;

@@ -1,9 +1,10 @@
 //! Worlds for a rolling upgrade, in which one member runs 0.1.4, which cannot read the shape of values.
 
 use quorate::crdt::DotStore;
-use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Incarnation, Message, Notice, Request, Timer};
+use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Incarnation, Notice, Request};
 use quorate::durable::{DurableState, Image, Recover, RecoverError};
 use quorate::id::{NodeId, Permute};
+use quorate::internal::hidden::sync::{Message, Timer};
 use quorate::machine::{Capabilities, Codec, Context, Effect, EffectOf, InputOf, Machine, Origin};
 use quorate::time::Time;
 use quorate_check::liveness::{Fairness, LeadsTo};

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use quorate::crdt::sync::{Notice, Request, Timer};
+use quorate::crdt::sync::{Notice, Request};
 use quorate::id::NodeId;
+use quorate::internal::hidden::sync::Timer;
 use quorate::time::Delay;
 
 use super::properties::is_silent;

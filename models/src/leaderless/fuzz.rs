@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use arbitrary::{Result as Drawn, Unstructured};
 use quorate::id::{ClusterId, NodeId};
-use quorate::leaderless::{
-    Body, Config, Entry, Launch, Message, OperationId, Request, Status, StoreId, Tag, Timer, Version,
-};
+use quorate::internal::hidden::leaderless::{Body, Entry, Message, OperationId, StoreId, Tag, Timer};
+use quorate::leaderless::{Config, Launch, Request, Status, Version};
 use quorate::machine::{Input, InputOf};
 
 use super::Access::{Delete, Get, Put};

@@ -1,7 +1,8 @@
 //! Short forms of messages and records, for traces.
 
 use quorate::durable::Record;
-use quorate::leaderless::{Body, Cell, Entry, Tag, Version};
+use quorate::internal::hidden::leaderless::{Body, Cell, Entry, Tag};
+use quorate::leaderless::Version;
 
 use super::LeaderlessSpec;
 use super::spec::Node;

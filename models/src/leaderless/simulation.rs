@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::id::NodeId;
+use quorate::internal::hidden::leaderless::Timer;
 use quorate::leaderless::Consistency::{Eventual, Linearizable, Regular};
-use quorate::leaderless::{Notice, Request, Timer};
+use quorate::leaderless::{Notice, Request};
 use quorate::time::Delay;
 
 use super::properties::{End, KEYS};

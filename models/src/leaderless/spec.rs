@@ -4,10 +4,8 @@ use std::sync::Arc;
 
 use quorate::durable::{IDENTITY, Identity, Record, Recover, RecoverError};
 use quorate::id::{ClusterId, NodeId, RequestId};
-use quorate::leaderless::{
-    Body, Cell, Config, Consistency, Launch, MEMBERSHIP, Membership, Message, Notice, Registers, Request,
-    Standing, Status, StoreId, Timer,
-};
+use quorate::internal::hidden::leaderless::{Body, Cell, Membership, Message, Standing, StoreId, Timer};
+use quorate::leaderless::{Config, Consistency, Launch, MEMBERSHIP, Notice, Registers, Request, Status};
 use serde::{Deserialize, Serialize};
 
 use super::properties::{self, History};

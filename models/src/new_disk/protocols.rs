@@ -7,6 +7,7 @@ use quorate::commit::{self, Mode, Outcome, TxId, Vote, coordinator, participant,
 use quorate::durable::{Recover, RecoverError};
 use quorate::either::{Either, Notice};
 use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::internal::hidden;
 use quorate::machine::Machine;
 
 use super::{COORDINATOR, DiskOf, Protocol, Store, Told};
@@ -69,7 +70,11 @@ impl Protocol for TwoPhase {
     }
 
     fn can_expire(timer: &TimerOf<Self>) -> bool {
-        matches!(timer, Either::Left(coordinator::Timer::Votes) | Either::Right(participant::Timer::Inquiry))
+        matches!(
+            timer,
+            Either::Left(hidden::coordinator::Timer::Votes)
+                | Either::Right(hidden::participant::Timer::Inquiry)
+        )
     }
 
     fn vote_yes(tx: TxId) -> RequestOf<Self> {
@@ -115,7 +120,7 @@ impl Protocol for Tcc {
     }
 
     fn can_expire(timer: &TimerOf<Self>) -> bool {
-        *timer == Either::Left(coordinator::Timer::Votes)
+        *timer == Either::Left(hidden::coordinator::Timer::Votes)
     }
 
     fn vote_yes(tx: TxId) -> RequestOf<Self> {
@@ -169,8 +174,8 @@ impl Protocol for PaxosCommit {
     fn can_expire(timer: &TimerOf<Self>) -> bool {
         matches!(
             timer,
-            Either::Left(paxos::leader::Timer::Votes)
-                | Either::Right(Either::Left(participant::Timer::Inquiry))
+            Either::Left(hidden::leader::Timer::Votes)
+                | Either::Right(Either::Left(hidden::participant::Timer::Inquiry))
         )
     }
 
@@ -190,8 +195,8 @@ impl Protocol for PaxosCommit {
         }
     }
 
-    fn round(message: &paxos::Message<Store>) -> Option<u64> {
-        if let paxos::Message::Phase1a { ballot, .. } = message { Some(ballot.round) } else { None }
+    fn round(message: &hidden::paxos::Message<Store>) -> Option<u64> {
+        if let hidden::paxos::Message::Phase1a { ballot, .. } = message { Some(ballot.round) } else { None }
     }
 
     /// The first value of the counter is used before the world begins.

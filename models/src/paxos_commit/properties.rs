@@ -1,10 +1,12 @@
 //! The safety properties of Paxos Commit (Gray and Lamport 2006, sections 2 and 4).
 
 use quorate::commit::paxos::acceptor::{self, Phase as Accepting};
-use quorate::commit::paxos::{Ballot, Message, leader};
+use quorate::commit::paxos::{Ballot, leader};
 use quorate::commit::{Outcome, TxId, Vote, participant};
 use quorate::either::{Either, Notice};
 use quorate::id::NodeId;
+use quorate::internal::hidden;
+use quorate::internal::hidden::paxos::Message;
 use quorate::ledger::Output;
 
 use super::spec::{as_acceptor, as_leader, as_resource_manager, last_acceptor_entry, last_participant_entry};
@@ -203,8 +205,8 @@ fn check_message(
 /// Whether an acceptor's disk contains a promise of `ballot` or above, or that the transaction is finished.
 fn is_remembered(node: &Frozen<PaxosCommitSpec>, tx: TxId, ballot: Ballot) -> bool {
     match last_acceptor_entry(node, tx) {
-        Some(acceptor::Entry::Ballots { promised, .. }) => *promised >= ballot,
-        Some(acceptor::Entry::Finished { .. }) => true,
+        Some(hidden::acceptor::Entry::Ballots { promised, .. }) => *promised >= ballot,
+        Some(hidden::acceptor::Entry::Finished { .. }) => true,
         // The journal was compacted since, so the entry may be gone.
         _ => as_acceptor(&node.machine).is_some_and(|it| it.phase(tx) == Some(Accepting::Finished)),
     }
@@ -212,7 +214,7 @@ fn is_remembered(node: &Frozen<PaxosCommitSpec>, tx: TxId, ballot: Ballot) -> bo
 
 /// Whether an acceptor's disk contains that it accepted votes in these instances in `ballot` or above.
 fn is_accepted(node: &Frozen<PaxosCommitSpec>, tx: TxId, ballot: Ballot, votes: &[(NodeId, Vote)]) -> bool {
-    let Some(acceptor::Entry::Ballots { accepted, .. }) = last_acceptor_entry(node, tx) else {
+    let Some(hidden::acceptor::Entry::Ballots { accepted, .. }) = last_acceptor_entry(node, tx) else {
         return is_remembered(node, tx, ballot);
     };
     votes.iter().all(|(manager, _)| {

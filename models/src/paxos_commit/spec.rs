@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use quorate::commit::paxos::{
-    Accepted, Acceptor, Ballot, Config, Leader, Member, Message, ResourceManager, Role, acceptor, leader,
+    Accepted, Acceptor, Ballot, Config, Leader, Member, ResourceManager, Role, acceptor, leader,
 };
 use quorate::commit::{Outcome, TxId, Vote, participant};
 use quorate::durable::{Recover, RecoverError};
 use quorate::either::Either;
 use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::internal::hidden;
+use quorate::internal::hidden::paxos::Message;
 use serde::{Deserialize, Serialize};
 
 use super::liveness;
@@ -446,7 +448,10 @@ pub(super) fn last_participant_entry(
 }
 
 /// The last journal entry of a transaction on an acceptor's disk.
-pub(super) fn last_acceptor_entry(node: &Frozen<PaxosCommitSpec>, tx: TxId) -> Option<&acceptor::Entry> {
+pub(super) fn last_acceptor_entry(
+    node: &Frozen<PaxosCommitSpec>,
+    tx: TxId,
+) -> Option<&hidden::acceptor::Entry> {
     let entries = node.disk().log(quorate::commit::JOURNAL).rev();
     let mut of_tx = entries.filter_map(|(_, entry)| entry.left()?.right()).filter(|entry| entry.tx() == tx);
     of_tx.next()
@@ -468,8 +473,8 @@ fn is_without_effect_at_manager(node: &Frozen<PaxosCommitSpec>, tx: TxId, messag
 
 fn is_without_effect_at_acceptor(node: &Frozen<PaxosCommitSpec>, tx: TxId, message: &Message<u8>) -> bool {
     let (is_over, is_past_votes) = match last_acceptor_entry(node, tx) {
-        Some(acceptor::Entry::Finished { .. }) => (true, true),
-        Some(acceptor::Entry::Ballots { promised, .. }) => (false, promised.round > 0),
+        Some(hidden::acceptor::Entry::Finished { .. }) => (true, true),
+        Some(hidden::acceptor::Entry::Ballots { promised, .. }) => (false, promised.round > 0),
         _ => (false, false),
     };
     match message {

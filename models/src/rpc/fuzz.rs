@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use arbitrary::{Result as Drawn, Unstructured};
 use quorate::id::NodeId;
+use quorate::internal::hidden::rpc::{Message, RunId, SessionId};
 use quorate::machine::{Input, InputOf};
-use quorate::rpc::{CallId, Config, Incarnation, Message, Request, RpcNode, RunId, SessionId};
+use quorate::rpc::{CallId, Config, Incarnation, Request, RpcNode};
 use quorate::time::Time;
 
 use super::RpcSpec;

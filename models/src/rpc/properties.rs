@@ -1,8 +1,9 @@
 //! The past of each call, and the properties of request-response.
 
 use quorate::id::{NodeId, Permute};
+use quorate::internal::hidden::rpc::Message;
 use quorate::ledger::Output;
-use quorate::rpc::{CallError, CallId, Cause, Message, Notice, Request, Timer};
+use quorate::rpc::{CallError, CallId, Cause, Notice, Request, Timer};
 use quorate::time::Time;
 
 use super::RpcSpec;

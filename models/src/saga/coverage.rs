@@ -1,9 +1,10 @@
 //! Coverage of orchestrators and services: the phases, inputs, transitions and outcomes that the checks should reach.
 
 use quorate::either::{Either, Notice::Left, Notice::Right};
+use quorate::internal::hidden::saga::Timer;
 use quorate::saga::{
     Action, Answer, Call, End, Message, Notice, Orchestrator, Outcome, Request, RequestRefusal, Resolution,
-    Service, Timer, service,
+    Service, service,
 };
 
 use super::{Input, Nodes, SagaSpec};

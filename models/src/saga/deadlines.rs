@@ -7,8 +7,9 @@ use std::time::Duration;
 use quorate::durable::RecoverError;
 use quorate::either::Either;
 use quorate::id::{NodeId, RequestId};
+use quorate::internal::hidden::saga::Timer;
 use quorate::saga::workflow::{Command, Engine, PlanStep, Request, Returned, Status, WallTime, Work};
-use quorate::saga::{Cause, Kind, StepId, Timer, Version};
+use quorate::saga::{Cause, Kind, StepId, Version};
 use quorate::time::Delay;
 use serde::{Deserialize, Serialize};
 

@@ -2,7 +2,8 @@
 //! of each saga, and the outcomes that its services have reported.
 
 use quorate::id::NodeId;
-use quorate::saga::{Action, Definition, Epoch, Event, SagaId, Stage, StepId, StepSet};
+use quorate::internal::hidden::saga::Event;
+use quorate::saga::{Action, Definition, Epoch, SagaId, Stage, StepId, StepSet};
 use smallvec::SmallVec;
 
 use crate::plan::transitive_dependents;

@@ -5,12 +5,13 @@
 //! describes the situation in which the claim says something, and the checks must reach that situation.
 
 use quorate::either::{Either, Notice};
+use quorate::internal::hidden::saga::Event as Known;
 use quorate::ledger::Output;
 use quorate::machine::RecordOf;
 use quorate::saga::service::{self, Rejection};
 use quorate::saga::{
-    self, Action, Answer, Call, Cause, Definition, End, Entry, Event as Known, IdempotencyKey, Message,
-    Outcome, Request, Resolution, SagaId, StepId,
+    self, Action, Answer, Call, Cause, Definition, End, Entry, IdempotencyKey, Message, Outcome, Request,
+    Resolution, SagaId, StepId,
 };
 
 use super::history::SagaHistory;

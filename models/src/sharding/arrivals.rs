@@ -4,12 +4,13 @@
 
 use std::time::Duration;
 
+use quorate::internal::hidden::sharding::GroupPart;
 use quorate::internal::sharding::{Conversion, needs_conversion};
 use quorate::raft::Index;
 use quorate::replicated::{ActiveLevel, StateMachine};
 use quorate::sharding::{
-    Change, Epoch, Export, Group, GroupAnswer, GroupCommand, GroupLimits, GroupPart, GroupQuery,
-    GroupResponse, Key, KeyRange, Keyed, Measure, Mover, MoverCall, Partitioning, Step, StepReply, Table,
+    Change, Epoch, Export, Group, GroupAnswer, GroupCommand, GroupLimits, GroupQuery, GroupResponse, Key,
+    KeyRange, Keyed, Measure, Mover, MoverCall, Partitioning, Step, StepReply, Table,
 };
 use quorate::time::Time;
 use quorate_check::simulate::Rng;

@@ -3,12 +3,13 @@
 use std::fmt;
 
 use quorate::id::{GroupId, NodeId};
+use quorate::internal::hidden::sharding::{GroupPart, MapPart};
 use quorate::raft::Index;
 use quorate::replicated::StateMachine;
 use quorate::sharding::{
-    Change, Epoch, Export, Group, GroupAnswer, GroupCommand, GroupLimits, GroupPart, GroupQuery,
-    GroupResponse, Key, KeyRange, Keyed, Layout, LayoutUpdate, MapCommand, MapPart, MapResponse, Measure,
-    Mover, MoverCall, NodeInfo, Partitioning, ShardMap, Table,
+    Change, Epoch, Export, Group, GroupAnswer, GroupCommand, GroupLimits, GroupQuery, GroupResponse, Key,
+    KeyRange, Keyed, Layout, LayoutUpdate, MapCommand, MapResponse, Measure, Mover, MoverCall, NodeInfo,
+    Partitioning, ShardMap, Table,
 };
 use serde::{Deserialize, Serialize};
 

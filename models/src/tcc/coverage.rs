@@ -2,8 +2,10 @@
 
 use quorate::commit::Outcome;
 use quorate::commit::participant::Phase;
-use quorate::commit::tcc::{Message, coordinator, service};
+use quorate::commit::tcc::{coordinator, service};
 use quorate::either::{Either, Notice};
+use quorate::internal::hidden;
+use quorate::internal::hidden::tcc::Message;
 
 use super::TccSpec;
 use super::spec::{NoticeOfSite, Site};
@@ -101,7 +103,7 @@ labels! {
         Event::Requested(Either::Left(coordinator::Request::Begin { .. })) => "begin",
         Event::Requested(Either::Left(coordinator::Request::Cancel { .. })) => "cancel",
         Event::Requested(Either::Left(coordinator::Request::AbandonService { .. })) => "abandon service",
-        Event::Expired(Either::Left(coordinator::Timer::Votes)) => "tries timeout",
+        Event::Expired(Either::Left(hidden::coordinator::Timer::Votes)) => "tries timeout",
         Event::Expired(Either::Left(_)) => "resend timeout",
     }
 }
@@ -120,8 +122,8 @@ labels! {
         Event::Requested(Either::Right(service::Request::Abandon { .. })) => "abandon",
         Event::Requested(Either::Right(service::Request::Release { .. })) => "release",
         Event::Requested(Either::Right(service::Request::Forget { .. })) => "forget",
-        Event::Expired(Either::Right(service::Timer::Try)) => "try timeout",
-        Event::Expired(Either::Right(service::Timer::Retry)) => "retry timeout",
+        Event::Expired(Either::Right(hidden::tcc_service::Timer::Try)) => "try timeout",
+        Event::Expired(Either::Right(hidden::tcc_service::Timer::Retry)) => "retry timeout",
         Event::Expired(Either::Right(_)) => "expiry of reservations",
     }
 }

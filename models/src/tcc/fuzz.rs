@@ -16,8 +16,9 @@ use std::time::Duration;
 
 use arbitrary::{Result as Drawn, Unstructured};
 use quorate::commit::TxId;
-use quorate::commit::tcc::{Config, Member, Message};
+use quorate::commit::tcc::{Config, Member};
 use quorate::id::ClusterId;
+use quorate::internal::hidden::tcc::Message;
 use quorate::time::Delay;
 
 use crate::commit::fuzz::{Bytes, arbitrary_config as common};

@@ -1,9 +1,11 @@
 //! The safety properties of TCC (try, confirm, cancel).
 
-use quorate::commit::tcc::{Message, coordinator, service};
+use quorate::commit::tcc::{coordinator, service};
 use quorate::commit::{Outcome, TxId, Vote, participant};
 use quorate::either::{Either, Notice};
 use quorate::id::NodeId;
+use quorate::internal::hidden;
+use quorate::internal::hidden::tcc::Message;
 use quorate::ledger::Output;
 
 use super::TccSpec;
@@ -343,7 +345,7 @@ fn check_reservation_kept(
     history: &History,
 ) -> Result<(), &'static str> {
     let service::Notice::Cancel { tx, .. } = notice else { return Ok(()) };
-    let alone = matches!(seen.event, Event::Expired(Either::Right(timer)) if timer != service::Timer::Expiry);
+    let alone = matches!(seen.event, Event::Expired(Either::Right(timer)) if timer != hidden::tcc_service::Timer::Expiry);
     let reserved = history.branch(seen.node, *tx).is_some_and(|branch| branch.reserved);
     let told =
         history.branch(seen.node, *tx).is_some_and(|branch| branch.instruction != Instruction::Nothing);

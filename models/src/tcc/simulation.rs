@@ -8,6 +8,7 @@ use quorate::commit::participant::Phase;
 use quorate::commit::tcc::{coordinator, service};
 use quorate::either::{Either, Notice};
 use quorate::id::{NodeId, RequestId};
+use quorate::internal::hidden;
 use quorate::time::Delay;
 
 use super::TccSpec;
@@ -140,10 +141,10 @@ impl Simulated for TccSpec {
     fn timer_delay(&self, timer: TimerOf<Self>) -> Delay {
         let config = &self.config;
         match timer {
-            Either::Left(coordinator::Timer::Votes) => config.commit.vote_timeout,
-            Either::Right(service::Timer::Try) => config.commit.prepare_timeout,
-            Either::Right(service::Timer::Retry) => config.retry_interval,
-            Either::Right(service::Timer::Expiry) => {
+            Either::Left(hidden::coordinator::Timer::Votes) => config.commit.vote_timeout,
+            Either::Right(hidden::tcc_service::Timer::Try) => config.commit.prepare_timeout,
+            Either::Right(hidden::tcc_service::Timer::Retry) => config.retry_interval,
+            Either::Right(hidden::tcc_service::Timer::Expiry) => {
                 config.reservation_timeout.unwrap_or(config.commit.vote_timeout)
             }
             _ => config.commit.resend_interval,

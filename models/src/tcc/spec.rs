@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::commit::participant::Phase;
-use quorate::commit::tcc::{Config, Coordinator, Member, Message, Service, coordinator, service};
+use quorate::commit::tcc::{Config, Coordinator, Member, Service, coordinator, service};
 use quorate::commit::{Outcome, TxId};
 use quorate::durable::{Recover, RecoverError};
 use quorate::either::{Either, Notice};
 use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::internal::hidden::tcc::Message;
 use quorate::time::Delay;
 use serde::{Deserialize, Serialize};
 

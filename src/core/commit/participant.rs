@@ -22,9 +22,15 @@ use crate::machine::{Capabilities, Context, Input, InputOf, Machine};
 use crate::shared::Shared;
 use crate::versions::{ANNOUNCEMENTS, OTHER_STORES, WRITE_OFFS};
 
-pub use api::{Notice, Refusal, Request, Timer};
+pub use api::{Notice, Refusal, Request};
 pub use recovery::{Cell, Entry, LOW_WATERMARKS};
 pub use table::Heuristic;
+
+/// Not part of the public API: see `internal/hidden.rs`.
+pub(crate) mod hidden {
+    pub use super::api::Timer;
+}
+pub(crate) use hidden::*;
 
 use table::{Doubt, Lookup, PrepareRequest, State, Table};
 
@@ -200,7 +206,7 @@ impl<W: Payload> Participant<W> {
         self.table.counts.live
     }
 
-    /// The number of transactions that the application has not answered since before [`Timer::Prepare`] last expired.
+    /// The number of transactions that the application has not answered since before `Timer::Prepare` last expired.
     #[must_use]
     pub fn unanswered(&self) -> usize {
         self.table
@@ -209,7 +215,7 @@ impl<W: Payload> Participant<W> {
             .count()
     }
 
-    /// The number of transactions in doubt since before [`Timer::Inquiry`] last expired.
+    /// The number of transactions in doubt since before `Timer::Inquiry` last expired.
     #[must_use]
     pub fn long_in_doubt(&self) -> usize {
         let fresh = |state: &State<W>| matches!(state, State::Prepared { doubt: Doubt::Fresh, .. });

@@ -4,7 +4,7 @@
 //! # Start here
 //! Run a [`Coordinator`], and a [`Service`] beside each application. Send [`coordinator::Request::Begin`],
 //! and [answer](#what-an-application-must-do) each [`service::Notice::Try`], `Confirm` and `Cancel`.
-//! [`Message`], and each `Cell`, `Entry` and `Timer` are internal: an event loop passes them on and stores
+//! The messages, and each `Cell`, `Entry` and `Timer` are internal: an event loop passes them on and stores
 //! them without looking inside.
 //!
 //! # Sources
@@ -163,5 +163,9 @@ pub mod service;
 
 pub use config::{Config, ConfigError, Member};
 pub use coordinator::Coordinator;
-pub use message::Message;
 pub use service::Service;
+
+/// Not part of the public API: see `internal/hidden.rs`.
+pub(crate) mod hidden {
+    pub use super::message::Message;
+}

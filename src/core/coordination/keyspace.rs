@@ -79,7 +79,12 @@ pub use request::{
 pub use response::{
     Answer, Deleted, Found, Granted, KeyspaceStatus, LeaseInfo, Outcome, Renewed, Stored, TxnOutcome,
 };
-pub use snapshot::{KeyspacePart, KeyspaceSnapshot};
+
+/// Not part of the public API: see `internal/hidden.rs`.
+pub(crate) mod hidden {
+    pub use super::snapshot::{KeyspacePart, KeyspaceSnapshot};
+}
+pub(crate) use hidden::*;
 
 /// The memory overhead that we count for each key, event or lease, in addition to the bytes of keys and
 /// values.

@@ -71,7 +71,12 @@ pub use api::{
 pub use config::{BrokerLimits, GroupConfig};
 pub use error::BrokerError;
 pub(super) use filter::{Filters, check_filter};
-pub use snapshot::BrokerPart;
+
+/// Not part of the public API: see `internal/hidden.rs`.
+pub(crate) mod hidden {
+    pub use super::snapshot::BrokerPart;
+}
+pub(crate) use hidden::*;
 
 use crate::raft::Index;
 use crate::replicated::ActiveLevel;

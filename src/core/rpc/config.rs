@@ -94,7 +94,7 @@ pub struct Incarnation {
 }
 
 impl Incarnation {
-    /// The [id of the run](super::RunId) derives from the stored one and from `entropy`.
+    /// The id of the run derives from the stored one and from `entropy`.
     ///
     /// A [node](crate::node) mixes its seed into `entropy`, so any value will do there. If you recover the machine yourself,
     /// draw it at random for each start, unless the node has a disk that is never lost or restored: then 0 suffices.

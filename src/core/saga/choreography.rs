@@ -3,7 +3,7 @@
 //! # Start here
 //! Every node that carries out steps runs one [`Participant`]. It knows the [`Definition`](crate::saga::Definition), so it can tell by itself
 //! when its steps are due. Send [`Request::Begin`], answer each [`Notice::Call`] with [`Request::Answer`], and wait for
-//! [`Notice::Ended`]. The promises are those of [`saga`](super). [`Message`], [`Cell`], [`Entry`] and [`Timer`] are internal: an event
+//! [`Notice::Ended`]. The promises are those of [`saga`](super). `Message`, `Cell`, `Entry` and `Timer` are internal: an event
 //! loop passes and stores them unread.
 //!
 //! # Protocol
@@ -150,12 +150,21 @@ use crate::shared::Shared;
 
 pub use super::RequestRefusal as Refusal;
 pub use crate::durable::JOURNAL;
-pub use api::{Notice, Rejection, Request, Timer};
+pub use api::{Notice, Rejection, Request};
 pub use config::{Config, ConfigError, Member};
 pub use facts::Facts;
-pub use message::{Answer, Call, GlobalSagaId, Message, Publication};
-pub use progress::{Event, SagaState};
-pub use recovery::{Cell, Entry, LOW_WATERMARKS};
+pub use message::{Answer, Call, GlobalSagaId};
+pub use progress::SagaState;
+pub use recovery::LOW_WATERMARKS;
+
+/// Not part of the public API: see `internal/hidden.rs`.
+pub(crate) mod hidden {
+    pub use super::api::Timer;
+    pub use super::message::{Message, Publication};
+    pub use super::progress::Event;
+    pub use super::recovery::{Cell, Entry};
+}
+pub(crate) use hidden::*;
 
 use progress::Saga;
 

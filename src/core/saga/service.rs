@@ -3,7 +3,7 @@
 //!
 //! # Start here
 //! Run a [`Service`] at each node that carries out steps. Answer each [`Notice::Do`] and [`Notice::Undo`] with a [`Request`].
-//! [`Cell`] and [`Entry`] are internal: an event loop stores them unread.
+//! `Cell` and `Entry` are internal: an event loop stores them unread.
 //!
 //! # Promises
 //! - **One action at a time.** The application never works on two actions of one key at once.
@@ -112,7 +112,13 @@ use crate::shared::Shared;
 pub use crate::durable::JOURNAL;
 pub use api::{Notice, Refusal, Rejection, Request};
 pub use config::{Config, ConfigError, Member};
-pub use recovery::{Cell, Entry, OWNERS, Owner};
+pub use recovery::{OWNERS, Owner};
+
+/// Not part of the public API: see `internal/hidden.rs`.
+pub(crate) mod hidden {
+    pub use super::recovery::{Cell, Entry};
+}
+pub(crate) use hidden::*;
 
 /// The service side of sagas: it deduplicates calls for an application. See [the module](self).
 #[doc(alias = "at-least-once")]

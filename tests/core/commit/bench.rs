@@ -11,6 +11,7 @@ use quorate::either::Notice::{Left, Right};
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::machine::Machine;
 use quorate::testing::{self, Cluster, Node, Random};
+use quorate_core::internal::hidden;
 
 use crate::resource::{Application, Applications};
 
@@ -119,25 +120,25 @@ impl Bench {
     }
 
     /// Expires a timer of the coordinator twice, so that a full period passes.
-    fn expire_coordinator(&mut self, timer: coordinator::Timer) {
+    fn expire_coordinator(&mut self, timer: hidden::coordinator::Timer) {
         assert!(self.expire_if_set(C, Either::Left(timer), 2), "{timer:?} is not set");
     }
 
     pub fn resend(&mut self) {
-        self.expire_coordinator(coordinator::Timer::Resend);
+        self.expire_coordinator(hidden::coordinator::Timer::Resend);
     }
 
     pub fn votes_timeout(&mut self) {
-        self.expire_coordinator(coordinator::Timer::Votes);
+        self.expire_coordinator(hidden::coordinator::Timer::Votes);
     }
 
     pub fn doubt(&mut self, id: NodeId) {
-        let inquiry = Either::Right(participant::Timer::Inquiry);
+        let inquiry = Either::Right(hidden::participant::Timer::Inquiry);
         assert!(self.expire_if_set(id, inquiry, 1), "{id} has no transaction in doubt");
     }
 
     pub fn readiness_timeout(&mut self, id: NodeId) {
-        let prepare = Either::Right(participant::Timer::Prepare);
+        let prepare = Either::Right(hidden::participant::Timer::Prepare);
         assert!(self.expire_if_set(id, prepare, 2), "{id} waits for no vote");
     }
 

@@ -11,6 +11,7 @@ use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::machine::{Effect, Input, InputOf, Machine, Recorder};
 use quorate::time::Time;
 use quorate_core::internal::commit::{Catalog, Host, Notice, Request, Timer};
+use quorate_core::internal::hidden;
 
 type Work = Vec<u8>;
 type Plain = Coordinator<Work>;
@@ -101,7 +102,7 @@ impl Bench {
     }
 
     fn resend(&mut self) -> Vec<u64> {
-        self.step(Input::Timer(Timer::Main(coordinator::Timer::Resend)))
+        self.step(Input::Timer(Timer::Main(hidden::coordinator::Timer::Resend)))
     }
 }
 
@@ -190,8 +191,8 @@ fn a_light_load_with_losses_has_the_timers_of_a_plain_coordinator() {
     for now in 0..30_000 {
         let mut inputs = Vec::from_iter(replies.drain(..));
         inputs.extend((random.rand_range(0..50) == 0).then(|| Input::Request(begin(now, &[A, B]))));
-        inputs.extend((now % 125 == 0).then_some(Input::Timer(coordinator::Timer::Resend)));
-        inputs.extend((now % 500 == 0).then_some(Input::Timer(coordinator::Timer::Votes)));
+        inputs.extend((now % 125 == 0).then_some(Input::Timer(hidden::coordinator::Timer::Resend)));
+        inputs.extend((now % 500 == 0).then_some(Input::Timer(hidden::coordinator::Timer::Votes)));
         if now % 120 == 0 {
             step(&mut host, Input::Timer(Timer::Tick));
         }

@@ -1,12 +1,14 @@
 //! Invalid input from peers and applications causes no panic and changes no decision.
 
 use quorate::commit::coordinator;
-use quorate::commit::participant::{Notice, Refusal, Request, Timer};
+use quorate::commit::participant::{Notice, Refusal, Request};
 use quorate::commit::{Message, Mode, Nodes, Outcome, Rejection, TxId, Vote};
 use quorate::either::Either;
 use quorate::either::Notice::{Left, Right};
 use quorate::id::{LogId, NodeId};
 use quorate::machine::Input;
+use quorate_core::internal::hidden;
+use quorate_core::internal::hidden::participant::Timer;
 
 use crate::bench::{Bench, C, Work, n, tx};
 
@@ -47,8 +49,8 @@ fn no_message_from_any_node_breaks_an_invariant() {
                 }
             }
         }
-        bench.expire_if_set(C, Either::Left(coordinator::Timer::Resend), 2);
-        bench.expire_if_set(C, Either::Left(coordinator::Timer::Votes), 2);
+        bench.expire_if_set(C, Either::Left(hidden::coordinator::Timer::Resend), 2);
+        bench.expire_if_set(C, Either::Left(hidden::coordinator::Timer::Votes), 2);
         bench.expire_if_set(n(2), Either::Right(Timer::Inquiry), 1);
         bench.network.clear();
         bench.restart(n(2));

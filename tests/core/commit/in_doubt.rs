@@ -1,8 +1,9 @@
 //! A participant in doubt waits and inquires, and never decides alone.
 
-use quorate::commit::participant::{Notice, Phase, Timer};
+use quorate::commit::participant::{Notice, Phase};
 use quorate::commit::{Message, Mode, Outcome, Vote};
 use quorate::either::{Either, Notice::Right};
+use quorate_core::internal::hidden::participant::Timer;
 
 use crate::bench::{Bench, C, n, tx};
 

@@ -10,6 +10,7 @@ use quorate::durable::{Image, Record, Recover};
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::machine::{Capabilities, Effect, EffectOf, Input, InputOf, Machine, Recorder};
 use quorate::time::Time;
+use quorate_core::internal::hidden;
 
 const ME: NodeId = NodeId(0);
 const ALICE: NodeId = NodeId(1);
@@ -170,9 +171,15 @@ fn an_older_release_is_not_sent_the_refusal() {
 
     let tx = TxId { coordinator: ME, number: 1 };
     check::<Participant<()>>(Message::OtherStore { tx }, Coordinator::<()>::CAPABILITIES);
-    check::<tcc::Service<()>>(tcc::Message::OtherStore { tx }, tcc::Coordinator::<()>::CAPABILITIES);
-    check::<paxos::ResourceManager<()>>(paxos::Message::OtherStore { tx }, paxos::Leader::<()>::CAPABILITIES);
-    check::<paxos::Acceptor<()>>(paxos::Message::OtherStore { tx }, paxos::Leader::<()>::CAPABILITIES);
+    check::<tcc::Service<()>>(hidden::tcc::Message::OtherStore { tx }, tcc::Coordinator::<()>::CAPABILITIES);
+    check::<paxos::ResourceManager<()>>(
+        hidden::paxos::Message::OtherStore { tx },
+        paxos::Leader::<()>::CAPABILITIES,
+    );
+    check::<paxos::Acceptor<()>>(
+        hidden::paxos::Message::OtherStore { tx },
+        paxos::Leader::<()>::CAPABILITIES,
+    );
 }
 
 #[test]
@@ -186,7 +193,7 @@ fn a_paxos_leader_below_the_acceptors_watermark_stops_waiting() {
     let mut acceptor = paxos::Acceptor::<()>::new(member(BOB)).unwrap();
     for number in [1, 3, 5] {
         let tx = TxId { coordinator: ME, number: 5_000_000_000_000_000_000 + number };
-        step(&mut acceptor, Input::Message { from: ME, message: paxos::Message::Forget { tx } }, 0);
+        step(&mut acceptor, Input::Message { from: ME, message: hidden::paxos::Message::Forget { tx } }, 0);
     }
 
     let mut leader = paxos::Leader::<()>::new(member(ME)).unwrap();

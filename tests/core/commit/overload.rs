@@ -10,6 +10,7 @@ use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::machine::Machine;
 use quorate::node::{DiskSpace, StoreJob, TypedAction, TypedNode};
 use quorate::time::Time;
+use quorate_core::internal::hidden;
 
 type Work = Vec<u8>;
 type Branches = Vec<(NodeId, Work)>;
@@ -135,7 +136,7 @@ fn try_confirm_cancel(load: Load) -> Vec<u64> {
     let protocol = Protocol {
         machines,
         begin: |id, branches| Either::Left(tcc::coordinator::Request::Begin { id, branches }),
-        is_prepare: |message| matches!(message, tcc::Message::Try { .. }),
+        is_prepare: |message| matches!(message, hidden::tcc::Message::Try { .. }),
         is_commit,
         answer: |notice| match notice {
             Notice::Right(Try { tx, .. }) => Some(Either::Right(Request::Reserved { tx })),
@@ -162,7 +163,7 @@ fn paxos_commit(load: Load) -> Vec<u64> {
     let protocol = Protocol {
         machines,
         begin: |id, branches| Either::Left(leader::Request::Begin { id, branches }),
-        is_prepare: |message| matches!(message, paxos::Message::Prepare { .. }),
+        is_prepare: |message| matches!(message, hidden::paxos::Message::Prepare { .. }),
         is_commit: |notice| {
             matches!(notice, Notice::Left(leader::Notice::Decided { outcome: Outcome::Commit, .. }))
         },

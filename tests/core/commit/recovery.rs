@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use quorate::commit::participant::{self, Notice, Participant, Phase, Request};
+use quorate::commit::participant::{Notice, Participant, Phase, Request};
 use quorate::commit::{Config, JOURNAL, Member, Message, Mode, Outcome};
 use quorate::durable::{Image, Record, Recover};
 use quorate::either::{Either, Notice::Right};
 use quorate::id::ClusterId;
 use quorate::machine::{Effect, Input, Machine};
 use quorate::time::Time;
+use quorate_core::internal::hidden;
 
 use crate::bench::{Bench, C, Work, n, tx};
 
@@ -125,7 +126,7 @@ fn work_in_doubt_is_retained_after_a_crash() {
     bench.restart(n(2));
     bench.ask(n(2), Request::QueryOutcome { tx: tx(1) });
     bench.expect_notice(n(2), |it| *it == Right(Notice::Undecided { tx: tx(1) }));
-    assert!(bench.node(n(2)).is_set(Either::Right(participant::Timer::Inquiry)), "it inquires again");
+    assert!(bench.node(n(2)).is_set(Either::Right(hidden::participant::Timer::Inquiry)), "it inquires again");
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::fmt::Debug;
 
 use quorate::clock::Epoch;
-use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Message, Notice, STATE};
+use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Notice, STATE};
 use quorate::crdt::{
     AddWinsSet, Crdt, Delta, Document, DotStore, Fields, GCounter, List, ListOp, LwwRegister, MapOp,
     MaxRegister, MinRegister, OrMap, PnCounter, RecordMap, RecordMapOp, Refusal, Replica, SetOp,
@@ -14,6 +14,7 @@ use quorate::durable::{Image, Record, Recover, RecoverError};
 use quorate::id::NodeId;
 use quorate::machine::{Capabilities, Machine};
 use quorate::wire::{self, DecodeError};
+use quorate_core::internal::hidden::sync::Message;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

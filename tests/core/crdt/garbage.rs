@@ -281,7 +281,8 @@ fn a_new_replica_is_rejected_until_it_is_admitted() {
 #[test]
 #[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn replicas_with_ten_differences_exchange_few_bytes() {
-    use quorate::crdt::sync::{Changes, Digest, Message, Purpose};
+    use quorate::crdt::sync::{Changes, Digest};
+    use quorate_core::internal::hidden::sync::{Message, Purpose};
 
     let (mut group, mut state) = (Group::new(), Crdt::<Counts>::default());
     let mut replica = Replica::new(C, Epoch(u64::MAX));

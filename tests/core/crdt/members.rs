@@ -1,9 +1,10 @@
 //! Two processes under one id.
 
 use quorate::crdt::GCounter;
-use quorate::crdt::sync::{Message, Notice};
+use quorate::crdt::sync::Notice;
 use quorate::id::NodeId;
 use quorate::machine::{Input, Machine, Origin};
+use quorate_core::internal::hidden::sync::Message;
 
 use crate::network::Network;
 

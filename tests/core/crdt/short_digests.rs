@@ -1,9 +1,10 @@
 //! Nodes that start often: the length of their messages, and how often they prune.
 
-use quorate::crdt::sync::{Config, Message};
+use quorate::crdt::sync::Config;
 use quorate::crdt::{AddWinsSet, List, ListOp, SetOp};
 use quorate::durable::Image;
 use quorate::id::NodeId;
+use quorate_core::internal::hidden::sync::Message;
 
 use crate::network::{Network, encoded};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate::clock::Epoch;
 use quorate::config::Member;
-use quorate::crdt::sync::{AntiEntropy, Config, Incarnation, Request, Timer};
+use quorate::crdt::sync::{AntiEntropy, Config, Incarnation, Request};
 use quorate::crdt::{
     BoundedCounter, Crdt, Document, DotStore, Fields, GCounter, JoinError, List, ListOp, LwwMap, LwwRegister,
     MapOp, OrMap, PnCounter, RecordMap, RecordMapOp, Refusal, Replica,
@@ -14,6 +14,7 @@ use quorate::id::{ClusterId, NodeId};
 use quorate::machine::{Effect, Input, InputOf, Machine, Recorder};
 use quorate::time::Time;
 use quorate::wire;
+use quorate_core::internal::hidden::sync::Timer;
 
 use crate::network::{ID, Network, encoded};
 

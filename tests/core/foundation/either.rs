@@ -8,6 +8,7 @@ use quorate::either::{Either, Notice};
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::machine::{Context, Effect, EffectOf, Input, InputOf, Machine, Never, Release};
 use quorate::time::Time;
+use quorate_core::internal::hidden;
 
 type Node = Either<Coordinator<u8>, Participant<u8>>;
 type Disk = Image<<Node as Machine>::Cell, <Node as Machine>::Entry>;
@@ -140,12 +141,12 @@ fn inputs_of_the_other_kind_are_ignored_and_reported() {
             outcome: quorate::commit::Outcome::Commit,
         })],
     };
-    for input in [begin(), Input::Timer(Either::Left(coordinator::Timer::Votes)), loaded] {
+    for input in [begin(), Input::Timer(Either::Left(hidden::coordinator::Timer::Votes)), loaded] {
         let (node, effects) = participant().stepped(input, Time::ZERO, &[]);
         assert_eq!(node, participant());
         assert_eq!(notices(effects), [Notice::Misdirected]);
     }
-    let wrong = Input::Timer(Either::Right(participant::Timer::Inquiry));
+    let wrong = Input::Timer(Either::Right(hidden::participant::Timer::Inquiry));
     let (node, effects) = coordinator().stepped(wrong, Time::ZERO, &[]);
     assert_eq!((node, notices(effects)), (coordinator(), vec![Notice::Misdirected]));
 }

@@ -14,6 +14,7 @@ use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::machine::{Input, InputOf, Machine, Recorder};
 use quorate::saga::{self, Kind, Orchestrator, SagaId, StepId, choreography};
 use quorate::time::Time;
+use quorate_core::internal::hidden;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -215,7 +216,7 @@ fn an_impossible_paxos_leader_is_refused() {
 
 #[test]
 fn an_impossible_acceptor_is_refused() {
-    let vote = paxos::Message::Vote { tx: TX, managers: two_managers(), vote: Vote::Yes };
+    let vote = hidden::paxos::Message::Vote { tx: TX, managers: two_managers(), vote: Vote::Yes };
     let vote = Input::Message { from: NodeId(21), message: vote };
     let acceptor = after(Acceptor::<u32>::new(paxos_member(11)).unwrap(), [vote]);
     let no = json!({ "ballot": { "round": 0, "rank": 0 }, "vote": "No" });
@@ -247,7 +248,7 @@ fn an_impossible_acceptor_is_refused() {
 
 #[test]
 fn an_impossible_resource_manager_is_refused() {
-    let prepare = paxos::Message::Prepare { tx: TX, managers: two_managers(), work: 5 };
+    let prepare = hidden::paxos::Message::Prepare { tx: TX, managers: two_managers(), work: 5 };
     let prepare = Input::Message { from: NodeId(1), message: prepare };
     let manager = after(ResourceManager::<u32>::new(paxos_member(21)).unwrap(), [prepare]);
     refused(
@@ -278,9 +279,9 @@ fn an_impossible_tcc_coordinator_is_refused() {
 fn an_impossible_tcc_service_is_refused() {
     let from = |message| Input::Message { from: NodeId(1), message };
     let inputs = [
-        from(tcc::Message::Try { tx: TX, work: 5_u32 }),
+        from(hidden::tcc::Message::Try { tx: TX, work: 5_u32 }),
         Input::Request(service::Request::Reserved { tx: TX }),
-        from(tcc::Message::Confirm { tx: TX }),
+        from(hidden::tcc::Message::Confirm { tx: TX }),
         Input::Request(service::Request::Failed { tx: TX }),
     ];
     let machine = after(tcc::Service::new(tcc_member(2)).unwrap(), inputs);

@@ -13,8 +13,9 @@ fn read(name: &str) -> Vec<u8> {
 #[test]
 fn crdt_messages_and_records() {
     use quorate::clock::Epoch;
-    use quorate::crdt::sync::{Cell, Changes, Digest, Message, Purpose, Snapshot};
+    use quorate::crdt::sync::{Cell, Changes, Digest, Snapshot};
     use quorate::crdt::{Crdt, LwwMap, LwwRegister, MapOp, Replica};
+    use quorate_core::internal::hidden::sync::{Message, Purpose};
     use serde_json::{from_value, json};
 
     type Store = LwwMap<u8, LwwRegister<u64>>;
@@ -72,10 +73,11 @@ fn crdt_messages_and_records() {
 fn crdt_short_digests() {
     use quorate::clock::Epoch;
     use quorate::config::Member;
-    use quorate::crdt::sync::{AntiEntropy, Changes, Config, Digest, Incarnation, Message, Purpose};
+    use quorate::crdt::sync::{AntiEntropy, Changes, Config, Digest, Incarnation};
     use quorate::crdt::{Crdt, GCounter, Replica};
     use quorate::machine::{Effect, Input, Machine};
     use quorate::time::Time;
+    use quorate_core::internal::hidden::sync::{Message, Purpose};
     use serde_json::{from_value, json};
 
     let mut state = Crdt::<GCounter>::default();

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use quorate::coordination::keyspace::{
-    Command, Compare, Delete, Get, KeyRange, Keyspace, KeyspaceError, KeyspaceLimits, KeyspacePart, LeaseId,
-    Operand, Put, Relation, Revision, SortBy, SortOrder, Txn,
+    Command, Compare, Delete, Get, KeyRange, Keyspace, KeyspaceError, KeyspaceLimits, LeaseId, Operand, Put,
+    Relation, Revision, SortBy, SortOrder, Txn,
 };
 use quorate::raft::Index;
 use quorate::replicated::StateMachine;
+use quorate_core::internal::hidden::keyspace::KeyspacePart;
 
 use super::same_values;
 

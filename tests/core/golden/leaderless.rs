@@ -2,8 +2,9 @@
 
 use quorate::durable::Identity;
 use quorate::id::{ClusterId, NodeId};
-use quorate::leaderless::{
-    Body, Cell, Config, Consistency, Entry, Membership, Message, OperationId, Standing, StoreId, Tag, Version,
+use quorate::leaderless::{Config, Consistency, Version};
+use quorate_core::internal::hidden::leaderless::{
+    Body, Cell, Entry, Membership, Message, OperationId, Standing, StoreId, Tag,
 };
 
 use crate::same_values;

@@ -47,6 +47,7 @@ use quorate::raft::{self, EntryPayload, Index, Outcome, Position, Rejection, Sto
 use quorate::saga;
 use quorate::time::Time;
 use quorate::wire::{self, frame};
+use quorate_core::internal::hidden;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -316,7 +317,7 @@ fn saga_entry() -> saga::Entry<Command> {
 }
 
 /// The first entry of an initiator about a saga.
-fn choreography_entry() -> saga::choreography::Entry<Command> {
+fn choreography_entry() -> hidden::choreography::Entry<Command> {
     use saga::choreography::{Config, Member, Participant, Request};
     let plan = a_definition();
     let (id, saga, input) = (RequestId(1), saga::SagaId(9), b"order 1".to_vec());
@@ -335,19 +336,19 @@ fn saga_records() {
     same_values("saga-cell", &cells);
     let (saga, step) = (saga::SagaId(70_000), saga::StepId(63));
     let event = |event| saga::Entry::Event { saga, event };
-    let turned = |cause| event(saga::Event::CompensationStarted(cause));
+    let turned = |cause| event(hidden::saga::Event::CompensationStarted(cause));
     let entries = [
         ("saga", saga_entry()),
-        ("done", event(saga::Event::Done(step))),
-        ("refused", event(saga::Event::Refused(step))),
+        ("done", event(hidden::saga::Event::Done(step))),
+        ("refused", event(hidden::saga::Event::Refused(step))),
         ("turned-back-refused", turned(saga::Cause::Refused(step))),
         ("turned-back-exhausted", turned(saga::Cause::Exhausted(step))),
         ("turned-back-cancelled", turned(saga::Cause::Cancelled)),
         ("turned-back-overdue", turned(saga::Cause::DeadlineExceeded)),
-        ("undone", event(saga::Event::Undone(step))),
-        ("tried", event(saga::Event::AttemptFailed(step, 300))),
-        ("stuck", event(saga::Event::Stuck(step))),
-        ("unstuck", event(saga::Event::Unstuck(step))),
+        ("undone", event(hidden::saga::Event::Undone(step))),
+        ("tried", event(hidden::saga::Event::AttemptFailed(step, 300))),
+        ("stuck", event(hidden::saga::Event::Stuck(step))),
+        ("unstuck", event(hidden::saga::Event::Unstuck(step))),
         ("forgotten", saga::Entry::Forgotten { saga }),
     ];
     same_values("saga-entry", &entries);
@@ -355,7 +356,8 @@ fn saga_records() {
 
 #[test]
 fn saga_service_records() {
-    use saga::service::{Cell, Entry, Owner};
+    use quorate_core::internal::hidden::saga_service::{Cell, Entry};
+    use saga::service::Owner;
     let owner = |epoch, low_watermark| Owner {
         epoch: saga::Epoch(epoch),
         low_watermark: saga::SagaId(low_watermark),
@@ -488,7 +490,7 @@ fn commit_messages() {
 #[test]
 fn tcc_messages() {
     use commit::Outcome;
-    use commit::tcc::Message;
+    use hidden::tcc::Message;
     let (tx, _) = a_transaction();
     let messages = [
         ("try", Message::Try { tx, work: b"hold 5".to_vec() }),
@@ -512,7 +514,7 @@ fn a_ballot() -> (commit::paxos::Ballot, commit::paxos::Instances) {
 
 #[test]
 fn acceptor_records() {
-    use commit::paxos::acceptor::{Cell, Entry, FinishedTransactions};
+    use quorate_core::internal::hidden::acceptor::{Cell, Entry, FinishedTransactions};
     let ended = FinishedTransactions {
         coordinator: NodeId(1),
         low_watermark: 69_000,
@@ -530,8 +532,9 @@ fn acceptor_records() {
 
 #[test]
 fn paxos_messages() {
-    use commit::paxos::{Message, Votes};
+    use commit::paxos::Votes;
     use commit::{Outcome, Vote};
+    use quorate_core::internal::hidden::paxos::Message;
     let ((tx, managers), (ballot, accepted)) = (a_transaction(), a_ballot());
     let votes: Votes = [(NodeId(2), Vote::Yes), (NodeId(300), Vote::No)].into_iter().collect();
     let promised = commit::paxos::Ballot { round: 301, rank: 0 };
@@ -567,7 +570,7 @@ fn a_choreography() -> (saga::choreography::GlobalSagaId, saga::choreography::Fa
 
 #[test]
 fn choreography_records() {
-    use saga::choreography::{Cell, Entry, Event};
+    use quorate_core::internal::hidden::choreography::{Cell, Entry, Event};
     let cells = [
         ("identity", Cell::Identity(Identity { cluster: ClusterId(7), node: NodeId(3) })),
         (
@@ -597,7 +600,7 @@ fn choreography_records() {
 
 #[test]
 fn choreography_messages() {
-    use saga::choreography::{Message, Publication};
+    use quorate_core::internal::hidden::choreography::{Message, Publication};
     let ((saga, facts), input) = (a_choreography(), b"order 1".to_vec());
     let (low_watermark, definition, version) =
         (saga::SagaId(69_000), saga::DefinitionId(5), saga::Version(2));

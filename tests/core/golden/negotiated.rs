@@ -1,10 +1,11 @@
 //! Announcements between nodes, and the formats that not every node or build reads.
 
-use quorate::crdt::{LwwRegister, sync};
+use quorate::crdt::LwwRegister;
 use quorate::id::{ClusterId, NodeId};
 use quorate::machine::{Capabilities, Origin};
 use quorate::raft::{Cell, EntryPayload};
 use quorate::wire::frame;
+use quorate_core::internal::hidden;
 use serde_json::{from_value, json};
 
 use crate::{entry, same_bytes, same_values};
@@ -41,8 +42,9 @@ fn crdt_transfers() {
         ("transfer-done", json!({ "Reply": "Done" })),
     ];
     let message = |body| json!({ "header": { "id": [70_000, 2], "bit": true }, "body": body });
-    let messages = messages
-        .map(|(name, body)| (name, sync::Message::<Store>::Transfer(from_value(message(body)).unwrap())));
+    let messages = messages.map(|(name, body)| {
+        (name, hidden::sync::Message::<Store>::Transfer(from_value(message(body)).unwrap()))
+    });
     same_values("crdt-message", &messages);
 }
 

@@ -6,10 +6,11 @@ use std::time::Duration;
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::raft::{self, EntryPayload, Index};
 use quorate::replicated::{
-    CommandNumber, Config, Encoded, Member, Message, Operation, PageOffset, Replica, Request, Rules,
-    SessionId, SessionLimits, StateMachine,
+    CommandNumber, Config, Encoded, Member, Message, Operation, Replica, Request, Rules, SessionId,
+    SessionLimits, StateMachine,
 };
 use quorate::testing::Cluster;
+use quorate_core::internal::hidden::replicated::PageOffset;
 
 use crate::{same_bytes, same_values};
 

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::rpc::{CallError, CallId, Cause, Message, RunId, SessionId};
+use quorate::rpc::{CallError, CallId, Cause};
+use quorate_core::internal::hidden::rpc::{Message, RunId, SessionId};
 
 use crate::same_values;
 

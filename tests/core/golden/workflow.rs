@@ -3,10 +3,11 @@
 use quorate::durable::{IDENTITY, Identity, Image, Record, Recover};
 use quorate::id::{CellId, ClusterId, LogId, NodeId};
 use quorate::saga::workflow::{
-    Cell, Config, Engine, Entry, Event, ItemOrder, Member, Plan, PlanStep, StepCondition, WallTime, Work,
-    Workflow,
+    Cell, Config, Engine, Entry, ItemOrder, Member, Plan, PlanStep, StepCondition, WallTime, Work, Workflow,
 };
 use quorate::saga::{self, Kind, SagaId, StepId, StepSet, Version};
+use quorate_core::internal::hidden;
+use quorate_core::internal::hidden::workflow::Event;
 use serde_json::{from_value, json};
 
 use crate::same_values;
@@ -31,7 +32,7 @@ fn workflow_records() {
     let (step, at, event) = (StepId(2), WallTime(70_000), |event| Entry::Event(SagaId(300), event));
     let entries = [
         ("saga", Entry::Saga(workflow().into())),
-        ("progress", event(Event::Progress(saga::Event::Undone(step)))),
+        ("progress", event(Event::Progress(hidden::saga::Event::Undone(step)))),
         ("called", event(Event::Called(step))),
         ("done", event(Event::Done(step, [1, 255].into()))),
         ("refused", event(Event::Refused(step, "no".into()))),

@@ -5,6 +5,7 @@ use quorate::durable::{Identity, Record};
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::machine::{Effect, Input, Machine};
 use quorate::time::Time;
+use quorate_core::internal::hidden;
 
 use crate::{a_transaction, same_values};
 
@@ -16,8 +17,8 @@ fn write_offs_and_recorded_prepares() {
     let declined = Message::<Vec<u8>>::Declined { tx, reason: Some("no funds".into()) };
     same_values("commit-message", &[("declined", declined)]);
     same_values("commit-message", &[("other-store", Message::<Vec<u8>>::OtherStore { tx })]);
-    same_values("tcc-message", &[("other-store", commit::tcc::Message::<Vec<u8>>::OtherStore { tx })]);
-    same_values("paxos-message", &[("other-store", commit::paxos::Message::<Vec<u8>>::OtherStore { tx })]);
+    same_values("tcc-message", &[("other-store", hidden::tcc::Message::<Vec<u8>>::OtherStore { tx })]);
+    same_values("paxos-message", &[("other-store", hidden::paxos::Message::<Vec<u8>>::OtherStore { tx })]);
     let owner = Identity { cluster: ClusterId(7), node: NodeId(1) };
     same_values(
         "coordinator-cell",

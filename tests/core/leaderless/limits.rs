@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use quorate::durable::JOURNAL;
 use quorate::id::{ClusterId, NodeId};
-use quorate::leaderless::{Config, Error, Notice, Request, Status, Timer};
+use quorate::leaderless::{Config, Error, Notice, Request, Status};
+use quorate_core::internal::hidden::leaderless::Timer;
 
 use crate::fixture::{A, B, C, Fixture, ID, put};
 

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use quorate::id::{NodeId, RequestId};
-use quorate::leaderless::{Body, Config, Error, Message, Notice, Request};
+use quorate::leaderless::{Config, Error, Notice, Request};
 use quorate::testing::Cluster;
 use quorate::time::Time;
+use quorate_core::internal::hidden::leaderless::{Body, Message};
 
 use crate::fixture::{A, B, C, Fixture, Member};
 

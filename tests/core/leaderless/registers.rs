@@ -1,6 +1,7 @@
 //! Reads, writes and read repair.
 
-use quorate::leaderless::{Body, Consistency, Error, Notice, Request};
+use quorate::leaderless::{Consistency, Error, Notice, Request};
+use quorate_core::internal::hidden::leaderless::Body;
 
 use crate::fixture::{A, B, C, Fixture, ID, put};
 

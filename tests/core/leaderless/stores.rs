@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use quorate::durable::{Record, Recover};
 use quorate::id::NodeId;
-use quorate::leaderless::{Body, Cell, Error, Launch, Notice, Rejection, Request, Standing, Status};
+use quorate::leaderless::{Error, Launch, Notice, Rejection, Request, Status};
 use quorate::machine::{Effect, Input, Machine};
 use quorate::time::Time;
+use quorate_core::internal::hidden::leaderless::{Body, Cell, Standing};
 
 use crate::fixture::{A, B, C, Fixture, Member};
 

@@ -10,9 +10,11 @@ use quorate::durable::Image;
 use quorate::either::{self, Either};
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::machine::Machine;
-use quorate::on_raft::{self, Group, Member, Timer};
+use quorate::on_raft::{self, Group, Member};
 use quorate::raft;
 use quorate::testing::{self, Application, Cluster, Random};
+use quorate_core::internal::hidden;
+use quorate_core::internal::hidden::on_raft::Timer;
 
 pub type Node = Either<CoordinatorOnRaft<u8>, ParticipantGroupClient<u8>>;
 pub type Disk = testing::DiskOf<Node>;
@@ -119,8 +121,8 @@ impl Bench {
         let timers = [
             Either::Left(Timer::Raft(raft::Timer::Heartbeat)),
             Either::Left(Timer::Raft(raft::Timer::Probe)),
-            Either::Left(Timer::Inner(coordinator::Timer::Resend)),
-            Either::Right(participant::Timer::Inquiry),
+            Either::Left(Timer::Inner(hidden::coordinator::Timer::Resend)),
+            Either::Right(hidden::participant::Timer::Inquiry),
         ];
         for id in self.ids() {
             for timer in timers {

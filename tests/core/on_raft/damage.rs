@@ -14,6 +14,7 @@ use quorate::machine::{Input, InputOf, Machine};
 use quorate::time::Time;
 use quorate::wire::Encoding;
 use quorate::{on_raft, raft};
+use quorate_core::internal::hidden;
 
 use crate::bench::{ALICE, BOB, Bench, GROUP};
 
@@ -97,7 +98,7 @@ enum Disk {
 fn a_hosted_leader_reports_damage_ahead_of_its_records() {
     let mut replica = hosted_replica(LEADER);
     let mut ledger = LedgerOf::<Replica<u8>>::new(LEADER);
-    let election = hosted::Timer::Group(on_raft::Timer::Raft(raft::Timer::Election));
+    let election = hosted::Timer::Group(hidden::on_raft::Timer::Raft(raft::Timer::Election));
     step(&mut replica, &mut ledger, Input::Start, Disk::Works);
     step(&mut replica, &mut ledger, Input::Timer(election), Disk::Works);
     let question = hosted::Question::Run(vec![("alice".into(), Encoding::Postcard.encode(&1u8).unwrap())]);

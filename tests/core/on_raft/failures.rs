@@ -5,9 +5,10 @@ use std::time::Duration;
 use quorate::durable::{DurableState, Image, Record, Recover, RecoverError};
 use quorate::id::{CellId, ClusterId, NodeId};
 use quorate::machine::{Context, Input, InputOf, Machine, Never, RecordOf};
-use quorate::on_raft::{Member, Notice, OnRaft, Replicated, Timer};
+use quorate::on_raft::{Member, Notice, OnRaft, Replicated};
 use quorate::raft;
 use quorate::testing::{Cluster, Node};
+use quorate_core::internal::hidden::on_raft::Timer;
 use serde::{Deserialize, Serialize};
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];

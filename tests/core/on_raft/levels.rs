@@ -13,6 +13,7 @@ use quorate::saga::workflow::{
 use quorate::saga::{Kind, Version};
 use quorate::saga_on_raft::EngineOnRaft;
 use quorate::testing::{Cluster, Node};
+use quorate_core::internal::hidden;
 
 type Group = Cluster<EngineOnRaft>;
 
@@ -165,7 +166,7 @@ fn a_replica_that_is_downgraded_too_late_gets_no_level() {
     let (mut group, _) = running_group(FIRST, &[NodeId(2)]);
     restart_as(&mut group, LAST, false);
     restart_as(&mut group, NodeId(2), true);
-    group.expire_if_set(FIRST, on_raft::Timer::Raft(raft::Timer::Heartbeat), 1);
+    group.expire_if_set(FIRST, hidden::on_raft::Timer::Raft(raft::Timer::Heartbeat), 1);
     group.advance(WHILE);
     assert_eq!(levels(&group), [1, 1, 0]);
     restart_as(&mut group, LAST, true);

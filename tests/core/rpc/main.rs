@@ -7,10 +7,9 @@ use quorate::durable::{Image, Recover};
 use quorate::id::{NodeId, RequestId};
 use quorate::machine::{Effect, Input, InputOf, Machine, Recorder};
 use quorate::rpc::CallError::{self, MayHaveRun, NotRun};
-use quorate::rpc::{
-    CallId, Cause, Config, Incarnation, Message, Notice, Request, RpcNode, RunId, SessionId, Timer,
-};
+use quorate::rpc::{CallId, Cause, Config, Incarnation, Notice, Request, RpcNode, Timer};
 use quorate::time::Time;
+use quorate_core::internal::hidden::rpc::{Message, RunId, SessionId};
 
 type Node = RpcNode<Vec<u8>>;
 type Change = fn(&mut Config);

@@ -9,9 +9,10 @@ use quorate::machine::{Input, InputOf};
 use quorate::saga::choreography::GlobalSagaId;
 use quorate::saga::{
     Action, Cell, Config, Definition, DefinitionId, EPOCH, End, Epoch, Kind, Member, Message, Notice,
-    OnUnknownOutcome, Orchestrator, Outcome, Request, Resolution, SagaId, Step, StepId, Timer, Version,
+    OnUnknownOutcome, Orchestrator, Outcome, Request, Resolution, SagaId, Step, StepId, Version,
 };
 use quorate::testing::{DiskOf, Network, Node};
+use quorate_core::internal::hidden::saga::Timer;
 
 pub use crate::shared::fixture::*;
 pub use crate::shared::services::Fate;

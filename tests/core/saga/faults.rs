@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use quorate::machine::Input;
-use quorate::saga::{Request, Resolution, Timer};
+use quorate::saga::{Request, Resolution};
+use quorate_core::internal::hidden::saga::Timer;
 
 use crate::bench::{Bench, Name, s};
 use crate::dice::Dice;

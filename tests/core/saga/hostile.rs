@@ -5,8 +5,9 @@ use quorate::id::NodeId;
 use quorate::machine::Input;
 use quorate::saga::{
     Action, Answer, End, Epoch, IdempotencyKey, Message, Notice, OnUnknownOutcome, Outcome, Rejection,
-    Request, Resolution, SagaId, StepId, Timer,
+    Request, Resolution, SagaId, StepId,
 };
+use quorate_core::internal::hidden::saga::Timer;
 
 use crate::bench::{Bench, ME, SAGA, diamond, s};
 

@@ -25,3 +25,9 @@ mod tier;
 mod timeouts;
 
 use quorate::saga as protocol;
+
+/// The orchestrator's records, for the tests that choreography shares.
+mod records {
+    pub(crate) use quorate::saga::{Cell, Entry};
+    pub(crate) use quorate_core::internal::hidden::saga::Event;
+}

@@ -3,9 +3,10 @@
 use quorate::durable::{Record, Recover, RecoverError};
 use quorate::id::{ClusterId, NodeId};
 use quorate::saga::{
-    Action, Cell, Config, Definition, EPOCH, End, Entry, Epoch, Event, FORGOTTEN, JOURNAL, Notice,
-    OnUnknownOutcome, Orchestrator, RequestRefusal, SagaId, Version,
+    Action, Cell, Config, Definition, EPOCH, End, Entry, Epoch, FORGOTTEN, JOURNAL, Notice, OnUnknownOutcome,
+    Orchestrator, RequestRefusal, SagaId, Version,
 };
+use quorate_core::internal::hidden::saga::Event;
 
 use crate::bench::{Bench, DEFINITION, Disk, ME, SAGA, VERSION, diamond, forward_diamond, member, s};
 use crate::shared::recovery::{assert_inconsistent, event, with};

@@ -4,11 +4,12 @@ use proptest::prelude::*;
 use quorate::durable::{IDENTITY, Identity, Record, Recover, RecoverError};
 use quorate::id::{ClusterId, NodeId};
 use quorate::machine::{Effect, Input, Machine, Release};
-use quorate::saga::service::{Cell, Config, Entry, JOURNAL, OWNERS, Owner, Refusal, Rejection, Request};
+use quorate::saga::service::{Config, JOURNAL, OWNERS, Owner, Refusal, Rejection, Request};
 use quorate::saga::{
     Action, Call, Epoch, IdempotencyKey, Message, OnUnknownOutcome, Outcome, SagaId, Service, Stage, StepId,
 };
 use quorate::time::Time;
+use quorate_core::internal::hidden::saga_service::{Cell, Entry};
 
 use crate::bench::{Bench, diamond};
 use crate::service_bench::{Disk, HERE, KEY, OWNER, ServiceBench, call, key, member};

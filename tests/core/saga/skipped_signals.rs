@@ -5,11 +5,13 @@ use std::time::Duration;
 use quorate::durable::{JOURNAL, Record};
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::saga::workflow::{
-    Command, Config, Engine, Entry, Event, Member, Plan, PlanStep, Request, Status, StepCondition, WallTime,
-    Work, Workflow,
+    Command, Config, Engine, Entry, Member, Plan, PlanStep, Request, Status, StepCondition, WallTime, Work,
+    Workflow,
 };
-use quorate::saga::{Event as Progress, Kind, SagaId, StepId, Version};
+use quorate::saga::{Kind, SagaId, StepId, Version};
 use quorate::testing::Cluster;
+use quorate_core::internal::hidden::saga::Event as Progress;
+use quorate_core::internal::hidden::workflow::Event;
 
 const NODE: NodeId = NodeId(1);
 const ELIGIBLE: StepId = StepId(0);

@@ -1,8 +1,9 @@
 //! How orchestrated sagas end: completed, compensated, or stuck and resolved.
 
 use quorate::machine::Input;
-use quorate::saga::{Action, Cause, End, Kind, Notice, OnUnknownOutcome, Policy, Resolution, Timer};
+use quorate::saga::{Action, Cause, End, Kind, Notice, OnUnknownOutcome, Policy, Resolution};
 use quorate::time::Delay;
+use quorate_core::internal::hidden::saga::Timer;
 
 use crate::bench::{Bench, Fate, LONG, SAGA, define, diamond, diamond_with_tail, forward_diamond, s};
 

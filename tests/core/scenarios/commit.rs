@@ -9,6 +9,7 @@ use quorate::commit::{
 use quorate::either::{Either, Notice};
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::machine::{Machine, RecordOf};
+use quorate_core::internal::hidden;
 
 use crate::runner::{ScriptedProtocol, parse_node};
 
@@ -107,10 +108,10 @@ impl ScriptedProtocol for Commit {
 
     fn timer(&self, _: NodeId, words: &[&str]) -> <Node as Machine>::Timer {
         match *words {
-            ["votes"] => Either::Left(coordinator::Timer::Votes),
-            ["resend"] => Either::Left(coordinator::Timer::Resend),
-            ["prepare"] => Either::Right(participant::Timer::Prepare),
-            ["inquiry"] => Either::Right(participant::Timer::Inquiry),
+            ["votes"] => Either::Left(hidden::coordinator::Timer::Votes),
+            ["resend"] => Either::Left(hidden::coordinator::Timer::Resend),
+            ["prepare"] => Either::Right(hidden::participant::Timer::Prepare),
+            ["inquiry"] => Either::Right(hidden::participant::Timer::Inquiry),
             _ => panic!("`{}` is not a timer: use votes, resend, prepare or inquiry", words.join(" ")),
         }
     }

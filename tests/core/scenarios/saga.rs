@@ -10,10 +10,11 @@ use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::machine::{Machine, RecordOf};
 use quorate::saga;
 use quorate::saga::{
-    Action, Cause, Config, Definition, DefinitionId, End, Entry, Event, IdempotencyKey, Kind, Member,
-    Message, OnUnknownOutcome, Orchestrator, Outcome, Policy, Request, Resolution, SagaId, Service, Step,
-    StepGraph, StepId, TaskId, Timer, Version, service,
+    Action, Cause, Config, Definition, DefinitionId, End, Entry, IdempotencyKey, Kind, Member, Message,
+    OnUnknownOutcome, Orchestrator, Outcome, Policy, Request, Resolution, SagaId, Service, Step, StepGraph,
+    StepId, TaskId, Version, service,
 };
+use quorate_core::internal::hidden::saga::{Event, Timer};
 
 use crate::runner::ScriptedProtocol;
 

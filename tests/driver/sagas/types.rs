@@ -6,8 +6,8 @@ use std::net::IpAddr;
 
 use quorate::driver::sagas::{Error, Refusal, Saga, Setup, Status, Step, Value};
 use quorate::saga::StepId;
-use quorate::saga::workflow::Event;
 use quorate::wire::Encoding;
+use quorate_core::internal::hidden::workflow::Event;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tempfile::tempdir;

@@ -6,7 +6,7 @@ use quorate::saga::choreography::GlobalSagaId;
 use quorate::saga::{Action, EPOCH, OnUnknownOutcome, PerStep, SagaId, Version};
 
 use crate::bench::{Bench, CLUSTER, Disk, FIRST, Fate, SAGA, diamond, n, name, s};
-use crate::protocol::{Cell, Entry, Event};
+use crate::records::{Cell, Entry, Event};
 use crate::recovery::{OWNER, disk, recover};
 
 pub fn with(records: impl IntoIterator<Item = Record<Cell, Entry<u32>>>) -> Disk {

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use arbitrary::{Result as Drawn, Unstructured};
-use quorate::commit::coordinator::{Notice, Request, Timer};
+use quorate::commit::coordinator::{Notice, Request};
 use quorate::commit::{Member, TxId};
 use quorate::id::NodeId;
+use quorate::internal::hidden::coordinator::Timer;
 use quorate::machine::{Input, InputOf};
 
 use super::{

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use arbitrary::{Result as Drawn, Unstructured};
-use quorate::commit::participant::{Notice, Phase, Request, Timer};
+use quorate::commit::participant::{Notice, Phase, Request};
 use quorate::commit::{Config, Member, TxId, Vote};
 use quorate::id::NodeId;
+use quorate::internal::hidden::participant::Timer;
 use quorate::machine::{Input, InputOf};
 
 use super::{

@@ -7,9 +7,10 @@ mod manager;
 use std::sync::Arc;
 
 use arbitrary::{Result as Drawn, Unstructured};
-use quorate::commit::paxos::{Accepted, Ballot, Config, Instances, Member, Message, Votes};
+use quorate::commit::paxos::{Accepted, Ballot, Config, Instances, Member, Votes};
 use quorate::commit::{Nodes, TxId};
 use quorate::id::{ClusterId, NodeId};
+use quorate::internal::hidden::paxos::Message;
 
 use super::{Bytes, set_small_limits};
 use quorate_check::fuzz::pick;

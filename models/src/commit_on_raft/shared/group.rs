@@ -10,6 +10,7 @@ use quorate::durable::Image;
 use quorate::id::{ClusterId, NodeId};
 use quorate::internal::commit::{CallLimits, Roster, Stored};
 use quorate::internal::commit_on_raft::{HostedConfig, Message, Notice, Packed, PeerMessage, Replica, Timer};
+use quorate::internal::hidden;
 use quorate::machine::{Effect, Input, InputOf, Machine, Recorder};
 use quorate::time::Time;
 use quorate::{on_raft, raft};
@@ -148,7 +149,7 @@ impl Group {
 }
 
 pub(super) const fn raft_timer(timer: raft::Timer) -> InputOf<Node> {
-    Input::Timer(Timer::Group(on_raft::Timer::Raft(timer)))
+    Input::Timer(Timer::Group(hidden::on_raft::Timer::Raft(timer)))
 }
 
 const fn is_forwarded(message: &Message<Packed>) -> bool {

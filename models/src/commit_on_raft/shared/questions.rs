@@ -9,9 +9,10 @@ use quorate::internal::commit::{
     self as hosted, Answer, Call, CallFailure, CallSuccess, Error, Event, Status,
 };
 use quorate::internal::commit_on_raft::{Notice, Progress, Question, Request, Timer};
+use quorate::internal::hidden;
 use quorate::machine::{Input, InputOf};
+use quorate::raft;
 use quorate::time::Time;
-use quorate::{on_raft, raft};
 use quorate_check::fuzz::Outcome;
 use quorate_check::spec::ensure;
 
@@ -44,7 +45,7 @@ pub fn questions(bytes: &[u8]) -> Outcome {
 }
 
 const fn host_tick() -> InputOf<Node> {
-    Input::Timer(Timer::Group(on_raft::Timer::Inner(hosted::Timer::Tick)))
+    Input::Timer(Timer::Group(hidden::on_raft::Timer::Inner(hosted::Timer::Tick)))
 }
 
 /// The replicas, with resources that return each call at once.

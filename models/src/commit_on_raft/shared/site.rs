@@ -12,10 +12,11 @@ use quorate::internal::commit::{
     Status, Stored,
 };
 use quorate::internal::commit_on_raft::{LeaderEpoch, Notice, Packed, Progress, Question, Request, Timer};
+use quorate::internal::hidden;
 use quorate::machine::{Input, InputOf};
+use quorate::raft;
 use quorate::time::Time;
 use quorate::wire::Encoding;
-use quorate::{on_raft, raft};
 use quorate_check::spec::ensure;
 
 use super::group::{Group, NODES, Node, Partition, RESOURCES, hosted_config, raft_timer};
@@ -226,7 +227,7 @@ impl Site {
     }
 
     fn tick(&mut self, node: NodeId) -> Checked {
-        self.step(node, Input::Timer(Timer::Group(on_raft::Timer::Inner(hosted::Timer::Tick))))
+        self.step(node, Input::Timer(Timer::Group(hidden::on_raft::Timer::Inner(hosted::Timer::Tick))))
     }
 
     fn complete_calls(&mut self) -> Checked {

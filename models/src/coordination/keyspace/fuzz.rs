@@ -5,7 +5,8 @@ mod bulk;
 use std::time::Duration;
 
 use arbitrary::Unstructured;
-use quorate::coordination::keyspace::{Command, KeyRange, Keyspace, KeyspacePart, Query, Revision};
+use quorate::coordination::keyspace::{Command, KeyRange, Keyspace, Query, Revision};
+use quorate::internal::hidden::keyspace::KeyspacePart;
 use quorate::raft::Index;
 use quorate::replicated::StateMachine;
 use quorate_check::fuzz::{Outcome, Target};

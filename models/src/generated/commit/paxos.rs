@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::commit::Rejection;
-use quorate::commit::participant::Timer;
 use quorate::commit::paxos::leader::{Notice, Request};
 use quorate::commit::paxos::{Acceptor, Config, Leader, Member, ResourceManager, Role, acceptor};
 use quorate::either::Either;
 use quorate::either::Notice::{Left, Right};
 use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::internal::hidden::participant::Timer;
 use quorate::machine::Machine;
 use quorate::testing::{Application, Cluster, Node, Random};
 

@@ -11,6 +11,7 @@ use quorate::commit::{Config, Member, Message, Mode, Nodes, Outcome, TxId, Vote,
 use quorate::either::Either;
 use quorate::either::Notice::{Left, Right};
 use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::internal::hidden;
 use quorate::testing::{Cluster, Random, Testable};
 
 use crate::generated::dice::Dice;
@@ -103,7 +104,7 @@ fn reject_in_two_phases(dice: &mut Dice) {
 
 /// `P` has voted yes, and the acceptor has that vote. It has accepted a later ballot of the second transaction.
 fn reject_in_paxos(dice: &mut Dice) {
-    use paxos::Message::{Decision, Finished, Forget, Inquire, Phase1a, Phase2a, Prepare};
+    use hidden::paxos::Message::{Decision, Finished, Forget, Inquire, Phase1a, Phase2a, Prepare};
     let mut config = paxos::Config::new(ClusterId(7), [C, OTHER], [ACCEPTOR], [P, Q, IDLE]);
     config.commit.max_participants = 2;
     let config = Arc::new(config);
@@ -116,8 +117,11 @@ fn reject_in_paxos(dice: &mut Dice) {
     let ballot = Ballot { round: 1, rank: 0 };
     let propose = |vote| Phase2a { tx: tx(2), ballot, votes: [(P, vote)].into_iter().collect() };
     cluster.deliver_to(ACCEPTOR, C, propose(Vote::No));
-    let vote =
-        |managers: &[NodeId], vote| paxos::Message::Vote { tx: tx(1), managers: nodes(managers), vote };
+    let vote = |managers: &[NodeId], vote| hidden::paxos::Message::Vote {
+        tx: tx(1),
+        managers: nodes(managers),
+        vote,
+    };
     let decision = |tx| Decision { tx, outcome: Outcome::Abort };
     let prepare = |managers: &[NodeId]| Prepare { tx: tx(1), managers: nodes(managers), work: 0 };
     let cases = vec![
@@ -128,7 +132,7 @@ fn reject_in_paxos(dice: &mut Dice) {
         (OTHER, C, decision(TxId { coordinator: P, number: 1 }), WrongRole),
         (P, C, decision(tx(1)), WrongRole),
         (P, C, Finished { tx: tx(1) }, WrongRole),
-        (OTHER, C, paxos::Message::Acknowledge { tx: tx(1), heuristic_outcome: None }, WrongRole),
+        (OTHER, C, hidden::paxos::Message::Acknowledge { tx: tx(1), heuristic_outcome: None }, WrongRole),
         (IDLE, C, Inquire { tx: tx(1), managers: nodes(&[P, Q]) }, WrongRole),
         (OTHER, C, Forget { tx: tx(1) }, Misdirected),
         (STRANGER, ACCEPTOR, Forget { tx: tx(1) }, NotAMember),

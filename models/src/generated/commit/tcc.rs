@@ -6,10 +6,11 @@ mod operator;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::commit::tcc::{Config, Message, coordinator, service};
+use quorate::commit::tcc::{Config, coordinator, service};
 use quorate::commit::{Outcome, TxId};
 use quorate::either::Notice::{Left, Right};
 use quorate::id::{NodeId, RequestId};
+use quorate::internal::hidden::tcc::Message;
 use quorate::time::Delay;
 
 use super::process::SECOND;

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
-use quorate::crdt::sync::{Message, Notice, Request};
+use quorate::crdt::sync::{Notice, Request};
 use quorate::crdt::{MapOp, Refusal};
 use quorate::id::NodeId;
+use quorate::internal::hidden::sync::Message;
 use quorate::machine::{Input, Machine, Origin};
 
 use super::board::{BoardOp, Boards, add};

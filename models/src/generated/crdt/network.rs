@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use quorate::clock::Epoch;
 use quorate::config::Member;
 use quorate::crdt::DotStore;
-use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Config, Incarnation, Message, Notice, Request};
+use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Config, Incarnation, Notice, Request};
 use quorate::durable::{Image, Record, Recover};
 use quorate::id::{CellId, ClusterId, NodeId, RequestId};
 use quorate::ledger::{LedgerOf, Output};
@@ -158,7 +158,7 @@ impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
         }
     }
 
-    fn send(&mut self, from: usize, to: usize, message: Message<S>) {
+    fn send(&mut self, from: usize, to: usize, message: <AntiEntropy<S> as Machine>::Message) {
         if self.peers[from].is_cut_off || self.peers.get(to).is_none_or(|peer| peer.is_cut_off) {
             return;
         }

@@ -6,10 +6,9 @@ use std::collections::BTreeMap;
 use std::mem::take;
 
 use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::internal::hidden::choreography::{Message, Timer};
 use quorate::machine::{Input, InputOf};
-use quorate::saga::choreography::{
-    Answer, Call, Config, GlobalSagaId, Member, Message, Notice, Rejection, Request, Timer,
-};
+use quorate::saga::choreography::{Answer, Call, Config, GlobalSagaId, Member, Notice, Rejection, Request};
 use quorate::saga::{Action, Cause, End, Kind, OnUnknownOutcome, Outcome, Resolution, SagaId, StepSet};
 use quorate::time::Delay;
 

@@ -9,6 +9,7 @@ use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::internal::gateway::{
     Config, Failure, Fallback, Gateway, Message, Notice, Request, Submission, Timer,
 };
+use quorate::internal::hidden;
 use quorate::on_raft::{self, Member};
 use quorate::raft;
 use quorate::saga::workflow::{self, Call, Command, Engine, Plan, PlanStep, Returned, Status, Work};
@@ -201,7 +202,7 @@ impl Group {
     }
 
     pub(super) fn expire(&mut self, node: NodeId, timer: raft::Timer) {
-        self.cluster.fire(node, Timer::Replica(on_raft::Timer::Raft(timer)));
+        self.cluster.fire(node, Timer::Replica(hidden::on_raft::Timer::Raft(timer)));
         self.deliver();
     }
 
@@ -211,7 +212,7 @@ impl Group {
 
     /// Expires the timer of the engine.
     pub(super) fn wake_engine(&mut self) {
-        self.cluster.fire(self.leader(), Timer::Replica(on_raft::Timer::Inner(())));
+        self.cluster.fire(self.leader(), Timer::Replica(hidden::on_raft::Timer::Inner(())));
         self.deliver();
     }
 

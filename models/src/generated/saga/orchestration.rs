@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use quorate::id::NodeId;
+use quorate::internal::hidden::saga::Timer;
 use quorate::machine::{Input, InputOf};
 use quorate::saga::{
     Action, Answer, Attempt, Call, Cause, Config, DefinitionId, End, Epoch, IdempotencyKey, Kind, Message,
     Notice, OnUnknownOutcome, Orchestrator, Outcome, Rejection, Request, RequestRefusal, Resolution, SagaId,
-    StepId, Timer, Version,
+    StepId, Version,
 };
 use quorate::time::Delay;
 

@@ -1,11 +1,12 @@
 //! An orchestrator gets any request and any answer, also late and forged ones, while restarts change its definitions.
 
 use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::internal::hidden::saga::Timer;
 use quorate::machine::{Input, InputOf};
 use quorate::on_raft::Replicated;
 use quorate::saga::{
     Action, Attempt, Call, Config, End, Epoch, Member, Message, Notice, Orchestrator, Outcome, Request,
-    RequestRefusal, Resolution, SagaId, StepId, TaskId, Timer,
+    RequestRefusal, Resolution, SagaId, StepId, TaskId,
 };
 
 use super::graphs::{Graph, NODES, step_id};

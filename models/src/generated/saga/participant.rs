@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use quorate::id::NodeId;
+use quorate::internal::hidden::choreography::Timer;
 use quorate::machine::{Input, InputOf};
 use quorate::saga::choreography::{
-    Answer, Config, Facts, GlobalSagaId, Notice, Participant, Refusal, Request, SagaState, Timer,
+    Answer, Config, Facts, GlobalSagaId, Notice, Participant, Refusal, Request, SagaState,
 };
 use quorate::saga::{
     Action, Attempt, Cause, DefinitionId, Kind, Outcome, Resolution, SagaId, StepId, Version,

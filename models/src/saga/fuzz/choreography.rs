@@ -5,10 +5,9 @@ use std::sync::Arc;
 
 use arbitrary::{Result as Drawn, Unstructured};
 use quorate::id::{ClusterId, NodeId};
+use quorate::internal::hidden::choreography::{Message, Publication, Timer};
 use quorate::machine::{Input, InputOf};
-use quorate::saga::choreography::{
-    Answer, Config, Facts, GlobalSagaId, Member, Message, Notice, Publication, Request, Timer,
-};
+use quorate::saga::choreography::{Answer, Config, Facts, GlobalSagaId, Member, Notice, Request};
 use quorate::saga::{Attempt, Cause, Definition, DefinitionId, SagaId, StepId, StepSet, Version};
 
 use super::{Bytes, any_outcome, arbitrary_plan};

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use arbitrary::{Result as Drawn, Unstructured};
 use quorate::id::{ClusterId, NodeId};
+use quorate::internal::hidden::saga::Timer;
 use quorate::machine::{Input, InputOf};
 use quorate::saga::{
     Answer, Attempt, Config, DefinitionId, Epoch, IdempotencyKey, Member, Message, Notice, Request, SagaId,
-    StepId, Timer, Version,
+    StepId, Version,
 };
 
 use super::{Bytes, Orchestrator, any_outcome, arbitrary_plan};

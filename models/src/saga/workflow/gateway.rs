@@ -16,6 +16,7 @@ use quorate::id::{NodeId, RequestId};
 use quorate::internal::gateway::{
     Config, Failure, Fallback, Gateway, Message, Notice, Request, Submission, Timer,
 };
+use quorate::internal::hidden;
 use quorate::machine::{Effect, Input, InputOf, Machine, Recorder};
 use quorate::on_raft::{self, Member};
 use quorate::raft;
@@ -268,7 +269,7 @@ impl Pair {
     }
 
     fn fire(&mut self, node: NodeId, timer: raft::Timer) -> Checked {
-        self.step(node, Input::Timer(Timer::Replica(on_raft::Timer::Raft(timer))))
+        self.step(node, Input::Timer(Timer::Replica(hidden::on_raft::Timer::Raft(timer))))
     }
 
     fn deliver(&mut self, (to, message): (NodeId, Message)) -> Checked {

@@ -8,8 +8,9 @@ use std::sync::Arc;
 
 use quorate::durable::{Image, Recover, RecoverError};
 use quorate::id::{ClusterId, NodeId};
+use quorate::internal::hidden::on_raft::Timer;
 use quorate::ledger::Output;
-use quorate::on_raft::{self, Member, Timer};
+use quorate::on_raft::{self, Member};
 use quorate::raft;
 use quorate::saga::workflow::{Command, Engine, Notice, Request, Returned, Status, WallTime};
 use quorate::saga_on_raft::EngineOnRaft;

@@ -1,8 +1,10 @@
 //! Ghost state for checking a user's plan. It remembers the facts that the user's invariants may ask about,
 //! because a compensation erases some of them from the saga's own state.
 
-use quorate::saga::workflow::{Entry, Event, Workflow};
-use quorate::saga::{Event as Progress, StepSet};
+use quorate::internal::hidden::saga::Event as Progress;
+use quorate::internal::hidden::workflow::Event;
+use quorate::saga::StepSet;
+use quorate::saga::workflow::{Entry, Workflow};
 use quorate_check::spec::Observation;
 
 use super::History;

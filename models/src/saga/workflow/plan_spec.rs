@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use quorate::durable::{IDENTITY, JOURNAL, Record, Recover, RecoverError};
 use quorate::id::NodeId;
+use quorate::internal::hidden::saga::Event as Progress;
+use quorate::internal::hidden::workflow::Event;
 use quorate::saga::workflow::{
-    Command, Engine, Entry, Event, Notice, PlanStep, Request, Returned, StepState, WallTime, Work, Workflow,
+    Command, Engine, Entry, Notice, PlanStep, Request, Returned, StepState, WallTime, Work, Workflow,
 };
-use quorate::saga::{Action, Canonicalized, Event as Progress, StepId, StepSet};
+use quorate::saga::{Action, Canonicalized, StepId, StepSet};
 use quorate_check::node::{ImageOf, Node};
 use quorate_check::spec::{Observation, Property, Shown, Spec, Waiver, ensure};
 use quorate_check::world::World;

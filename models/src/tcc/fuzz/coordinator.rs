@@ -3,8 +3,9 @@
 use arbitrary::{Result as Drawn, Unstructured};
 use quorate::commit::TxId;
 use quorate::commit::tcc::Member;
-use quorate::commit::tcc::coordinator::{Notice, Request, Timer};
+use quorate::commit::tcc::coordinator::{Notice, Request};
 use quorate::id::NodeId;
+use quorate::internal::hidden::coordinator::Timer;
 use quorate::machine::{Input, InputOf};
 
 use super::{Coordinator, TO_ANYBODY, TO_COORDINATOR, any_message, arbitrary_member};

@@ -3,8 +3,9 @@
 use arbitrary::{Result as Drawn, Unstructured};
 use quorate::commit::TxId;
 use quorate::commit::tcc::Member;
-use quorate::commit::tcc::service::{Notice, Phase, Request, Timer};
+use quorate::commit::tcc::service::{Notice, Phase, Request};
 use quorate::id::NodeId;
+use quorate::internal::hidden::tcc_service::Timer;
 use quorate::machine::{Input, InputOf};
 
 use super::{Bytes, Service, TO_ANYBODY, TO_SERVICE, any_message, arbitrary_member};

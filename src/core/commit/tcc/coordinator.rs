@@ -14,7 +14,8 @@ use crate::id::{NodeId, RequestId};
 use crate::machine::{Capabilities, Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine};
 use crate::versions::OTHER_STORES;
 
-pub use crate::commit::coordinator::{Cell, Entry, Notice, Phase, Refusal, Timer};
+pub(crate) use crate::commit::coordinator::Timer;
+pub use crate::commit::coordinator::{Cell, Entry, Notice, Phase, Refusal};
 pub use api::Request;
 
 /// The coordinator of any number of transactions. See [the module](crate::commit::tcc).

@@ -22,7 +22,13 @@ use crate::shared::Shared;
 use crate::versions::OTHER_STORES;
 
 pub use crate::commit::participant::{Cell, Entry, Phase, Refusal};
-pub use api::{Notice, Request, Timer};
+pub use api::{Notice, Request};
+
+/// Not part of the public API: see `internal/hidden.rs`.
+pub(crate) mod hidden {
+    pub use super::api::Timer;
+}
+pub(crate) use hidden::*;
 
 use carry_out::FailingTransaction;
 

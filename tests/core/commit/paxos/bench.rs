@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use quorate::commit::paxos::{
-    Acceptor, Config, Leader, Member, Message, ResourceManager, Role, acceptor, leader,
-};
+use quorate::commit::paxos::{Acceptor, Config, Leader, Member, ResourceManager, Role, acceptor, leader};
 use quorate::commit::{Outcome, TxId, Vote, participant};
 use quorate::either::{self, Either};
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::machine::{Input, Machine};
 use quorate::testing::{self, Cluster, Node, Random};
+use quorate_core::internal::hidden;
+use quorate_core::internal::hidden::paxos::Message;
 
 use crate::resource::{Application, Applications};
 
@@ -144,16 +144,16 @@ impl Bench {
         self.step(leader, Input::Request(Either::Right(cancel)));
     }
 
-    pub fn fire_leader(&mut self, id: NodeId, timer: leader::Timer) {
+    pub fn fire_leader(&mut self, id: NodeId, timer: hidden::leader::Timer) {
         self.fire(id, Either::Right(timer));
     }
 
     /// Expires a leader's timer twice, so that a full period passes. It must be set.
-    pub fn expire_twice(&mut self, id: NodeId, timer: leader::Timer) {
+    pub fn expire_twice(&mut self, id: NodeId, timer: hidden::leader::Timer) {
         assert!(self.try_expire_twice(id, timer), "{timer:?} is not set at {id}");
     }
 
-    pub fn try_expire_twice(&mut self, id: NodeId, timer: leader::Timer) -> bool {
+    pub fn try_expire_twice(&mut self, id: NodeId, timer: hidden::leader::Timer) -> bool {
         self.expire_if_set(id, Either::Right(timer), 2)
     }
 
@@ -164,11 +164,11 @@ impl Bench {
     }
 
     pub fn try_doubt(&mut self, id: NodeId) -> bool {
-        self.expire_if_set(id, Either::Left(Either::Left(participant::Timer::Inquiry)), 1)
+        self.expire_if_set(id, Either::Left(Either::Left(hidden::participant::Timer::Inquiry)), 1)
     }
 
     pub fn try_readiness_timeout(&mut self, id: NodeId) -> bool {
-        self.expire_if_set(id, Either::Left(Either::Left(participant::Timer::Prepare)), 2)
+        self.expire_if_set(id, Either::Left(Either::Left(hidden::participant::Timer::Prepare)), 2)
     }
 
     /// Expires an acceptor's idle timer twice: it has received nothing for a full period.
@@ -177,7 +177,7 @@ impl Bench {
     }
 
     pub fn try_acceptor_timeout(&mut self, id: NodeId) -> bool {
-        self.expire_if_set(id, Either::Left(Either::Right(acceptor::Timer::Idle)), 2)
+        self.expire_if_set(id, Either::Left(Either::Right(hidden::acceptor::Timer::Idle)), 2)
     }
 
     pub fn application(&mut self, id: NodeId) -> &mut Application {
@@ -235,11 +235,11 @@ impl Bench {
                 match self.config.role(id) {
                     _ if self.network.cut_off.contains(&id) => {}
                     Role::Leader => {
-                        self.try_expire_twice(id, leader::Timer::Votes);
+                        self.try_expire_twice(id, hidden::leader::Timer::Votes);
                         self.deliver_all();
-                        self.try_expire_twice(id, leader::Timer::Ballot);
+                        self.try_expire_twice(id, hidden::leader::Timer::Ballot);
                         self.deliver_all();
-                        self.try_expire_twice(id, leader::Timer::Resend);
+                        self.try_expire_twice(id, hidden::leader::Timer::Resend);
                     }
                     Role::Acceptor => drop(self.try_acceptor_timeout(id)),
                     Role::ResourceManager => {

@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use quorate::commit::paxos::leader::{self, Refusal};
-use quorate::commit::paxos::{Ballot, Config, Leader, Member, Message, Role, acceptor};
+use quorate::commit::paxos::{Ballot, Config, Leader, Member, Role, acceptor};
 use quorate::commit::{Outcome, TxId, Vote, coordinator};
 use quorate::durable::{IDENTITY, Identity, Image, Record, Recover, RecoverError};
 use quorate::either::Notice;
 use quorate::id::{ClusterId, NodeId};
 use quorate::machine::{Effect, Input, Machine};
 use quorate::time::Time;
+use quorate_core::internal::hidden;
+use quorate_core::internal::hidden::paxos::Message;
 
 use crate::bench::{A, Bench, L1, L2, R, Work};
 
@@ -98,7 +100,7 @@ fn a_leader_out_of_ballots_leaves_the_decision_to_another() {
     let Some((_, _, Message::Phase1a { ballot, .. })) = bench.network.pop_back() else { panic!("no ballot") };
     let promised = Ballot { round: u64::MAX / 2, rank: 1 };
     bench.deliver_to(L1, A[0], Message::Preempted { tx: begun, ballot, promised });
-    bench.expire_twice(L1, leader::Timer::Ballot);
+    bench.expire_twice(L1, hidden::leader::Timer::Ballot);
     assert!(bench.leader_notified(L1, &leader::Notice::Exhausted { tx: begun }));
     bench.network.clear();
     for _ in 0..3 {

@@ -8,8 +8,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate::commit::paxos::Message;
 use quorate::id::NodeId;
+use quorate_core::internal::hidden::paxos::Message;
 
 use crate::bench::{Bench, L1, Said};
 

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use quorate::commit::paxos::leader::{Notice, Phase, Timer};
-use quorate::commit::paxos::{Ballot, Message};
+use quorate::commit::paxos::Ballot;
+use quorate::commit::paxos::leader::{Notice, Phase};
 use quorate::commit::{Outcome, Vote, participant};
+use quorate_core::internal::hidden::leader::Timer;
+use quorate_core::internal::hidden::paxos::Message;
 
 use crate::bench::{A, Bench, L1, R, tx};
 

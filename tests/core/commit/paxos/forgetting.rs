@@ -1,9 +1,10 @@
 //! When nodes forget a transaction, and that late messages do no harm afterwards.
 
+use quorate::commit::paxos::Ballot;
 use quorate::commit::paxos::acceptor::Phase;
-use quorate::commit::paxos::leader::Timer;
-use quorate::commit::paxos::{Ballot, Message};
 use quorate::commit::{Outcome, TxId, Vote};
+use quorate_core::internal::hidden::leader::Timer;
+use quorate_core::internal::hidden::paxos::Message;
 
 use crate::bench::{A, Bench, L1, L2, R, tx};
 

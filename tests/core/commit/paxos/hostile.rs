@@ -1,10 +1,11 @@
 //! Invalid messages are rejected with a notice, and change nothing.
 
-use quorate::commit::paxos::{Accepted, Ballot, Message};
+use quorate::commit::paxos::{Accepted, Ballot};
 use quorate::commit::{Nodes, Outcome, Rejection, TxId, Vote, participant};
 use quorate::id::NodeId;
 use quorate::machine::{Input, Machine};
 use quorate::time::Time;
+use quorate_core::internal::hidden::paxos::Message;
 
 use crate::bench::{A, Bench, L1, L2, R, Said, tx};
 

@@ -2,13 +2,16 @@
 
 use std::sync::Arc;
 
-use quorate::commit::paxos::acceptor::{Cell, Entry, FINISHED, FinishedTransactions, Phase};
-use quorate::commit::paxos::leader::{self, Timer};
-use quorate::commit::paxos::{Accepted, Acceptor, Ballot, Config, Leader, Member, Message, ResourceManager};
+use quorate::commit::paxos::acceptor::{FINISHED, Phase};
+use quorate::commit::paxos::leader;
+use quorate::commit::paxos::{Accepted, Acceptor, Ballot, Config, Leader, Member, ResourceManager};
 use quorate::commit::{JOURNAL, Outcome, Vote, coordinator, participant};
 use quorate::durable::{IDENTITY, Identity, Image, Record, Recover, RecoverError};
 use quorate::either::Notice::Left;
 use quorate::id::{ClusterId, NodeId};
+use quorate_core::internal::hidden::acceptor::{Cell, Entry, FinishedTransactions};
+use quorate_core::internal::hidden::leader::Timer;
+use quorate_core::internal::hidden::paxos::Message;
 
 use crate::bench::{A, Bench, L1, L2, R, Work, tx};
 

@@ -1,8 +1,10 @@
 //! Another leader takes over the transactions of a failed one, or two leaders compete.
 
-use quorate::commit::paxos::leader::{Notice, Phase, Timer};
-use quorate::commit::paxos::{Ballot, Message};
+use quorate::commit::paxos::Ballot;
+use quorate::commit::paxos::leader::{Notice, Phase};
 use quorate::commit::{Nodes, Outcome, TxId, Vote, participant};
+use quorate_core::internal::hidden::leader::Timer;
+use quorate_core::internal::hidden::paxos::Message;
 
 use crate::bench::{A, Bench, L1, L2, R};
 

@@ -5,13 +5,15 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use quorate::commit::coordinator::Refusal;
-use quorate::commit::tcc::{Config, Coordinator, Member, Message, Service, coordinator, service};
+use quorate::commit::tcc::{Config, Coordinator, Member, Service, coordinator, service};
 use quorate::commit::{Outcome, TxId};
 use quorate::either::Either;
 use quorate::either::Notice::{Left, Right};
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::machine::Machine;
 use quorate::testing::{self, Cluster, Node, Random};
+use quorate_core::internal::hidden;
+use quorate_core::internal::hidden::tcc::Message;
 
 use crate::application::{Application, Reservation, Tries};
 
@@ -145,21 +147,21 @@ impl Bench {
     }
 
     /// Expires a timer of the coordinator twice, so that a full period passes.
-    fn expire_coordinator(&mut self, timer: coordinator::Timer) {
+    fn expire_coordinator(&mut self, timer: hidden::coordinator::Timer) {
         assert!(self.expire_if_set(C, Either::Left(timer), 2), "{timer:?} is not set");
     }
 
     pub fn resend(&mut self) {
-        self.expire_coordinator(coordinator::Timer::Resend);
+        self.expire_coordinator(hidden::coordinator::Timer::Resend);
     }
 
     /// For a full period, no service has answered its try.
     pub fn deadline(&mut self) {
-        self.expire_coordinator(coordinator::Timer::Votes);
+        self.expire_coordinator(hidden::coordinator::Timer::Votes);
     }
 
     /// Expires a timer of a service twice. It must be set.
-    pub fn expire(&mut self, id: NodeId, timer: service::Timer) {
+    pub fn expire(&mut self, id: NodeId, timer: hidden::tcc_service::Timer) {
         assert!(self.expire_if_set(id, Either::Right(timer), 2), "{timer:?} is not set at {id}");
     }
 

@@ -1,7 +1,7 @@
 //! Limits on tables and logs.
 
 use quorate::commit::coordinator::Refusal;
-use quorate::commit::tcc::Message;
+use quorate_core::internal::hidden::tcc::Message;
 
 use crate::application::Tries;
 use crate::bench::{Bench, C, n};

@@ -2,8 +2,8 @@
 
 use quorate::commit::Outcome;
 use quorate::commit::coordinator::{Phase, Refusal};
-use quorate::commit::tcc::Message;
 use quorate::commit::tcc::coordinator::Notice;
+use quorate_core::internal::hidden::tcc::Message;
 
 use crate::application::{Reservation, Tries};
 use crate::bench::{Bench, C, n, tx};

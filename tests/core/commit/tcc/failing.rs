@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use quorate::commit::Outcome;
 use quorate::commit::participant::{Phase, Refusal};
-use quorate::commit::tcc::service::{Notice, Request, Timer};
+use quorate::commit::tcc::service::{Notice, Request};
 use quorate::commit::tcc::{Config, coordinator};
 use quorate::either::Either;
 use quorate::either::Notice::{Left, Right};
 use quorate::id::ClusterId;
+use quorate_core::internal::hidden::tcc_service::Timer;
 
 use crate::application::Reservation;
 use crate::bench::{Bench, C, n, tx};

@@ -1,9 +1,10 @@
 //! Invalid messages are rejected with a notice, and change nothing.
 
-use quorate::commit::tcc::{Message, coordinator, service};
+use quorate::commit::tcc::{coordinator, service};
 use quorate::commit::{Outcome, Rejection, TxId};
 use quorate::either::Notice::{Left, Right};
 use quorate::id::NodeId;
+use quorate_core::internal::hidden::tcc::Message;
 
 use crate::bench::{Bench, C, Work, n, tx};
 

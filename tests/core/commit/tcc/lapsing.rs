@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use quorate::commit::Outcome;
 use quorate::commit::participant::Phase;
+use quorate::commit::tcc::Config;
 use quorate::commit::tcc::coordinator;
-use quorate::commit::tcc::service::{Notice, Request, Timer};
-use quorate::commit::tcc::{Config, Message};
+use quorate::commit::tcc::service::{Notice, Request};
 use quorate::either::Either;
 use quorate::either::Notice::{Left, Right};
 use quorate::id::{ClusterId, RequestId};
 use quorate::time::Delay;
+use quorate_core::internal::hidden::tcc::Message;
+use quorate_core::internal::hidden::tcc_service::Timer;
 
 use crate::application::Reservation;
 use crate::bench::{Bench, C, n, tx};

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use quorate::commit::Outcome;
-use quorate::commit::tcc::{coordinator, service};
+use quorate::commit::tcc::coordinator;
 use quorate::either::Either;
 use quorate::id::NodeId;
 use quorate::time::Delay;
+use quorate_core::internal::hidden;
 
 use crate::application::Reservation;
 use crate::bench::{Bench, C};
@@ -46,7 +47,7 @@ fn confirm_late(release: Release, restarted: Option<NodeId>, crash_after: Option
         let tx = bench.begin();
         bench.deliver_round();
         bench.deliver_except(|_, to, _| to == LATE);
-        assert!(bench.expire_if_set(LATE, Either::Right(service::Timer::Expiry), 1));
+        assert!(bench.expire_if_set(LATE, Either::Right(hidden::tcc_service::Timer::Expiry), 1));
         tx
     });
     restarted.inspect(|id| bench.restart(*id));

@@ -3,10 +3,11 @@
 use quorate::commit::Outcome;
 use quorate::commit::coordinator::{Entry, Phase};
 use quorate::commit::participant;
-use quorate::commit::tcc::{Config, Member, Message};
+use quorate::commit::tcc::{Config, Member};
 use quorate::commit::{JOURNAL, Mode};
 use quorate::durable::{Image, Recover, RecoverError};
 use quorate::either::Either;
+use quorate_core::internal::hidden::tcc::Message;
 
 use crate::application::{Reservation, Tries};
 use crate::bench::{Bench, C, Site, n, tx};

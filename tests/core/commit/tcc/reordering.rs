@@ -2,8 +2,8 @@
 
 use quorate::commit::Outcome;
 use quorate::commit::participant::Phase;
-use quorate::commit::tcc::Message;
-use quorate::commit::tcc::service::Timer;
+use quorate_core::internal::hidden::tcc::Message;
+use quorate_core::internal::hidden::tcc_service::Timer;
 
 use crate::application::{Reservation, Tries};
 use crate::bench::{Bench, C, n, tx};

@@ -8,13 +8,12 @@ use quorate::durable::Recover;
 use quorate::id::{NodeId, RequestId};
 use quorate::ledger::{Output, PendingEffect};
 use quorate::machine::{Input, InputOf};
-use quorate::saga::choreography::{
-    Call, Config, GlobalSagaId, Member, Message, Notice, Participant, Request, Timer,
-};
+use quorate::saga::choreography::{Call, Config, GlobalSagaId, Member, Notice, Participant, Request};
 use quorate::saga::{
     Action, Definition, DefinitionId, End, Kind, OnUnknownOutcome, Resolution, Step, StepId, Version,
 };
 use quorate::testing::{DiskOf, Network, Node};
+use quorate_core::internal::hidden::choreography::{Message, Timer};
 
 pub use crate::shared::fixture::*;
 pub use crate::shared::services::Fate;

@@ -1,8 +1,9 @@
 //! Cancellation and deadlines: they succeed only before the pivot begins.
 
 use quorate::machine::Input;
-use quorate::saga::choreography::{Notice, Refusal, Request, Timer};
+use quorate::saga::choreography::{Notice, Refusal, Request};
 use quorate::saga::{Action, Cause, End, OnUnknownOutcome, SagaId};
+use quorate_core::internal::hidden::choreography::Timer;
 
 use crate::bench::{Bench, Fate, LONG, ME, SAGA, diamond, diamond_with_tail, n, s, two_parallel_steps};
 

@@ -1,7 +1,8 @@
 //! The moves of the shared random test that are a participant's own: its application, its timers and its crashes.
 
-use quorate::saga::choreography::{Request, Timer};
+use quorate::saga::choreography::Request;
 use quorate::saga::{Resolution, SagaId};
+use quorate_core::internal::hidden::choreography::Timer;
 
 use crate::bench::{Bench, INITIATORS, Name, SAGA, s};
 use crate::dice::Dice;

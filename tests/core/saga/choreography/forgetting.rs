@@ -1,8 +1,9 @@
 //! Forgetting finished sagas, and late events about them.
 
 use quorate::id::NodeId;
-use quorate::saga::choreography::{GlobalSagaId, Message, Notice, Refusal, Request};
+use quorate::saga::choreography::{GlobalSagaId, Notice, Refusal, Request};
 use quorate::saga::{End, Kind, OnUnknownOutcome, SagaId, Version};
+use quorate_core::internal::hidden::choreography::Message;
 
 use crate::bench::{
     Bench, DEFINITION, INPUT, ME, SAGA, define_as, diamond, diamond_with_tail, n, two_parallel_steps,

@@ -3,10 +3,9 @@
 use proptest::prelude::*;
 use quorate::id::{NodeId, RequestId};
 use quorate::machine::{Input, InputOf};
-use quorate::saga::choreography::{
-    Answer, Facts, GlobalSagaId, Message, Notice, Participant, Publication, Rejection, Request, Timer,
-};
+use quorate::saga::choreography::{Answer, Facts, GlobalSagaId, Notice, Participant, Rejection, Request};
 use quorate::saga::{Action, Cause, OnUnknownOutcome, Outcome, Resolution, SagaId, StepId, StepSet};
+use quorate_core::internal::hidden::choreography::{Message, Publication, Timer};
 
 use crate::bench::{Bench, DEFINITION, INPUT, LONG, ME, SAGA, VERSION, diamond, diamond_with_tail, n, s};
 

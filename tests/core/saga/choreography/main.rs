@@ -20,3 +20,4 @@ mod stories;
 mod tier;
 
 use quorate::saga::choreography as protocol;
+use quorate_core::internal::hidden::choreography as records;

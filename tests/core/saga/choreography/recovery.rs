@@ -5,9 +5,10 @@ use std::sync::Arc;
 use quorate::durable::{IDENTITY, Identity, Record, Recover, RecoverError};
 use quorate::id::NodeId;
 use quorate::saga::choreography::{
-    Cell, Config, Event, Facts, GlobalSagaId, LOW_WATERMARKS, Member, Notice, Participant, Refusal, Rejection,
+    Config, Facts, GlobalSagaId, LOW_WATERMARKS, Member, Notice, Participant, Refusal, Rejection,
 };
 use quorate::saga::{Cause, Definition, End, OnUnknownOutcome, Resolution, SagaId, Version};
+use quorate_core::internal::hidden::choreography::{Cell, Event};
 
 use crate::bench::{Bench, CLUSTER, DEFINITION, Disk, ME, SAGA, VERSION, diamond, diamond_with_tail, n, s};
 use crate::shared::recovery::{assert_inconsistent, event, with};

@@ -2,6 +2,7 @@
 
 use quorate::saga::choreography::Notice;
 use quorate::saga::{Action, Cause, End, OnUnknownOutcome, Resolution};
+use quorate_core::internal::hidden;
 
 use crate::bench::{Bench, Fate, ME, SAGA, diamond, diamond_with_tail, n, s, two_parallel_steps};
 
@@ -59,8 +60,7 @@ fn two_branches_that_fail_at_once_agree_on_one_cause_everywhere() {
     bench.serve_one();
     for _ in 0..5 {
         let timers = bench.timers(n(2));
-        let step =
-            timers.iter().find(|timer| matches!(timer, quorate::saga::choreography::Timer::Step { .. }));
+        let step = timers.iter().find(|timer| matches!(timer, hidden::choreography::Timer::Step { .. }));
         if let Some(timer) = step {
             bench.fire(n(2), *timer);
         }

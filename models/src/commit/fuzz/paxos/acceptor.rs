@@ -2,9 +2,10 @@
 
 use arbitrary::{Result as Drawn, Unstructured};
 use quorate::commit::TxId;
-use quorate::commit::paxos::acceptor::{Phase, Timer};
+use quorate::commit::paxos::acceptor::Phase;
 use quorate::commit::paxos::{Ballot, Member};
 use quorate::id::NodeId;
+use quorate::internal::hidden::acceptor::Timer;
 use quorate::machine::{Input, InputOf};
 
 use super::{Acceptor, MessageContext, TO_ACCEPTOR, TO_ANYBODY, arbitrary_member, managers};

@@ -2,9 +2,10 @@
 
 use arbitrary::{Result as Drawn, Unstructured};
 use quorate::commit::TxId;
-use quorate::commit::paxos::leader::{Notice, Phase, Request, Timer};
+use quorate::commit::paxos::leader::{Notice, Phase, Request};
 use quorate::commit::paxos::{Ballot, Member};
 use quorate::id::NodeId;
+use quorate::internal::hidden::leader::Timer;
 use quorate::machine::{Input, InputOf};
 
 use super::{Leader, MessageContext, TO_ANYBODY, TO_LEADER, arbitrary_member, managers};

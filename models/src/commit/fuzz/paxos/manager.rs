@@ -2,9 +2,10 @@
 
 use arbitrary::{Result as Drawn, Unstructured};
 use quorate::commit::TxId;
-use quorate::commit::participant::{Notice, Timer};
+use quorate::commit::participant::Notice;
 use quorate::commit::paxos::{Ballot, Member};
 use quorate::id::NodeId;
+use quorate::internal::hidden::participant::Timer;
 use quorate::machine::{Input, InputOf};
 
 use super::{Bytes, Manager, MessageContext, TO_ANYBODY, TO_MANAGER, arbitrary_member, managers};

@@ -4,12 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::commit::{Outcome, Vote, coordinator, participant};
+use quorate::commit::{Outcome, Vote, participant};
 use quorate::id::{NodeId, RequestId};
 use quorate::internal::commit::{self as hosted, Call, Slot};
 use quorate::internal::commit_on_raft::{Question, Request, Timer};
+use quorate::internal::hidden;
 use quorate::machine::Input;
-use quorate::{on_raft, raft};
+use quorate::raft;
 use quorate_check::spec::ensure;
 use serde::{Deserialize, Serialize};
 
@@ -78,7 +79,7 @@ impl Site {
         match incident {
             Incident::Return(at, vote) => self.advance(at, vote)?,
             Incident::Expire(node) => self.expire(node)?,
-            Incident::VoteTimeout => self.fire(coordinator::Timer::Votes)?,
+            Incident::VoteTimeout => self.fire(hidden::coordinator::Timer::Votes)?,
             Incident::Deafen(node) => self.group.partition = Some(Partition::Deaf(node)),
             Incident::Depose => {
                 let deposed = self.leader();
@@ -121,10 +122,10 @@ impl Site {
             self.elect(|_| true)?;
             self.step(self.leader(), raft_timer(raft::Timer::Heartbeat))?;
             self.heal()?;
-            self.fire(coordinator::Timer::Resend)?;
-            self.fire(coordinator::Timer::Votes)?;
+            self.fire(hidden::coordinator::Timer::Resend)?;
+            self.fire(hidden::coordinator::Timer::Votes)?;
             for slot in [Slot(1), Slot(2)] {
-                self.fire_host(hosted::Timer::Local(slot, participant::Timer::Inquiry))?;
+                self.fire_host(hosted::Timer::Local(slot, hidden::participant::Timer::Inquiry))?;
             }
             self.tick(self.leader())?;
             self.expire(SERVED)?;
@@ -145,18 +146,20 @@ impl Site {
             self.step(node, Input::Timer(Timer::Tick))?;
             return self.tick(node);
         }
-        for timer in [participant::Timer::Prepare, participant::Timer::Inquiry].repeat(PERIODS) {
+        for timer in
+            [hidden::participant::Timer::Prepare, hidden::participant::Timer::Inquiry].repeat(PERIODS)
+        {
             self.step_served(Input::Timer(hosted::Timer::Main(timer)))?;
         }
         self.step_served(Input::Timer(hosted::Timer::Tick))
     }
 
-    fn fire(&mut self, timer: coordinator::Timer) -> Checked {
+    fn fire(&mut self, timer: hidden::coordinator::Timer) -> Checked {
         self.fire_host(hosted::Timer::Main(timer))
     }
 
-    fn fire_host(&mut self, timer: hosted::Timer<coordinator::Timer>) -> Checked {
-        let timer = Timer::Group(on_raft::Timer::Inner(timer));
+    fn fire_host(&mut self, timer: hosted::Timer<hidden::coordinator::Timer>) -> Checked {
+        let timer = Timer::Group(hidden::on_raft::Timer::Inner(timer));
         (0..PERIODS).try_for_each(|_| self.step(self.leader(), Input::Timer(timer)))
     }
 

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use quorate::commit::paxos::{Accepted, Ballot, Config, Message, leader};
+use quorate::commit::paxos::{Accepted, Ballot, Config, leader};
 use quorate::commit::{Outcome, TxId, Vote};
 use quorate::either::{self, Either};
 use quorate::id::{ClusterId, NodeId};
+use quorate::internal::hidden;
+use quorate::internal::hidden::paxos::Message;
 use quorate::testing::{Cluster, Random};
 
 use super::{ID, R, Site, node};
@@ -76,7 +78,7 @@ fn count_later_ballot(dice: &mut Dice) {
     let first = last_ballot(&mut nodes);
     nodes.deliver_to(L1, ACCEPTORS[0], Message::Preempted { tx, ballot: first, promised: EARLIER[3] });
     assert!(
-        nodes.expire_if_set(L1, Either::Right(leader::Timer::Ballot), 2),
+        nodes.expire_if_set(L1, Either::Right(hidden::leader::Timer::Ballot), 2),
         "a preempted leader tries again"
     );
     let ballot = last_ballot(&mut nodes);

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use quorate::commit::paxos::acceptor::{Notice, Phase};
-use quorate::commit::paxos::{Ballot, Config, Message};
+use quorate::commit::paxos::{Ballot, Config};
 use quorate::commit::{Rejection, TxId, Vote};
 use quorate::either::Either;
 use quorate::either::Notice::{Left, Right};
 use quorate::id::{ClusterId, NodeId};
+use quorate::internal::hidden::paxos::Message;
 use quorate::testing::Cluster;
 
 use super::{R, node};

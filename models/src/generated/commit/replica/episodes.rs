@@ -5,9 +5,10 @@ use std::time::Duration;
 use quorate::Run as Bytes;
 use quorate::durable::{Identity, Image, Recover};
 use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::internal::hidden::on_raft::Timer;
 use quorate::internal::replicated::{Condition, Vitals, Watch};
 use quorate::machine::{Effect, Input};
-use quorate::on_raft::{self, ChangeOf, ClientRequest, GroupClient, Managed, Message, Request, Timer};
+use quorate::on_raft::{self, ChangeOf, ClientRequest, GroupClient, Managed, Message, Request};
 use quorate::raft::{self, ChangeError, MemberChange, Refusal, Status};
 use quorate::time::Time;
 

@@ -6,10 +6,11 @@ use std::mem::{replace, swap, take};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Config, Digest, Generation, Notice, Request};
+use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Config, Digest, Notice, Request};
 use quorate::crdt::{Document, Refusal};
 use quorate::durable::{Image, Record, Recover};
 use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::internal::hidden::sync::Generation;
 use quorate::ledger::PendingEffect;
 use quorate::machine::Machine;
 
