@@ -54,8 +54,8 @@ pub(crate) use __require as require;
 /// Gives each of these private fields of a configuration a getter and a setter, under the feature `check`.
 ///
 /// The fields are internal tuning, so applications do not set them. A world or a test needs small values,
-/// because it could not reach a compaction or a full queue otherwise. serde still reads and writes the fields,
-/// so a configuration file that names one keeps its meaning.
+/// because it could not reach a compaction or a full queue otherwise. serde still reads and writes the
+/// fields, so a configuration file that names one keeps its meaning.
 #[allow(unused_macros, reason = "for the protocols, which are features")]
 macro_rules! tuning {
     ($config:ty { $($field:ident / $setter:ident: $type:ty,)+ }) => {

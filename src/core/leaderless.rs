@@ -8,7 +8,8 @@
 //! 2. Recover the [`Registers`] of each member from a [`Launch`].
 //! 3. Send a [`Request`] to any member. A [`Notice`] has the result or the [`Error`].
 //!
-//! `Message`, `Cell`, `Entry`, `Timer` and the types inside them are internal: an event loop passes and stores them unread.
+//! `Message`, `Cell`, `Entry`, `Timer` and the types inside them are internal: an event loop passes and
+//! stores them unread.
 //!
 //! # The protocol
 //! By default each key is a linearizable register (ABD: Attiya, Bar-Noy and Dolev 1995; several writers as in Lynch and

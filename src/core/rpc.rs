@@ -46,16 +46,18 @@
 //! the callee still confirms the session, and are sent if it has restarted. This lasts for at most 50 retry intervals.
 //!
 //! # Progress
-//! One message, `Message::Progress`, lists the calls that the caller still waits for. All other calls up to that moment are over:
-//! the callee releases their answers, abandons their handlers, and ignores their late copies. The list is both acknowledgement and
-//! cancellation, needs no tombstones, and a slow call does not delay the release of later ones.
+//! One message, `Message::Progress`, lists the calls that the caller still waits for. All other calls up to
+//! that moment are over: the callee releases their answers, abandons their handlers, and ignores their late
+//! copies. The list is both acknowledgement and cancellation, needs no tombstones, and a slow call does not
+//! delay the release of later ones.
 //!
 //! The same message drives retries. The callee replies with the listed calls that are not running, and the caller sends those
 //! again. So a slow handler or a slow link does not cause large payloads to be repeated.
 //!
 //! On a slow link many probes are on their way, and the reply to each lists the same lost call. So after it has repeated calls, the
-//! caller sends `Message::Open` as a *barrier*, and ignores all lists until the reply arrives. On a link that preserves order, one
-//! loss then causes one copy. Reordering can cause further copies, which the callee deduplicates.
+//! caller sends `Message::Open` as a *barrier*, and ignores all lists until the reply arrives. On a link that
+//! preserves order, one loss then causes one copy. Reordering can cause further copies, which the callee
+//! deduplicates.
 //!
 //! Sources: Birrell and Nelson, "Implementing Remote Procedure Calls", 1984; Lampson, "Reliable Messages and Connection
 //! Establishment", 1993.

@@ -5,7 +5,8 @@
 //! for a visit with a *call*.
 //!
 //! A round of the loop has three parts:
-//! 1. Runnables with [urgent](crate::machine::Machine::is_urgent) messages, such as heartbeats, process those.
+//! 1. Runnables with [urgent](crate::machine::Machine::is_urgent) messages, such as heartbeats, process
+//!    those.
 //! 2. Runnables with other inputs take turns, for one [`SLICE`] in total. A runnable that is not finished
 //!    goes to the back of the queue.
 //! 3. Runnables with due timers process those.
@@ -143,8 +144,8 @@ impl LoopHandle {
         })
     }
 
-    /// The clock of all runnables. It starts at zero when the node starts, and applications may rely on that to
-    /// compute the deadlines in their requests.
+    /// The clock of all runnables. It starts at zero when the node starts, and applications may rely on that
+    /// to compute the deadlines in their requests.
     pub(super) fn now(&self) -> Time {
         Time::ZERO.after(self.runtime.since(self.origin))
     }
@@ -209,8 +210,8 @@ pub(super) trait Commons: Send {
 
 struct Slot {
     runnable: Box<dyn Runnable>,
-    /// The time of this runnable's entry in `timers`. We only ever move it earlier, and accept a needless visit.
-    /// That way a timer that is postponed again and again, like an election timer, costs no updates.
+    /// The time of this runnable's entry in `timers`. We only ever move it earlier, and accept a needless
+    /// visit. That way a timer that is postponed again and again, like an election timer, costs no updates.
     wake_at: Option<Time>,
     /// Whether it is in `backlog`.
     is_queued: bool,
@@ -220,7 +221,8 @@ struct Slot {
 pub(super) struct EventLoop {
     loop_handle: Arc<LoopHandle>,
     runtime: Runtime,
-    /// Timers are rounded up to a multiple of this, so that many runnables share a wake-up and a write to each peer.
+    /// Timers are rounded up to a multiple of this, so that many runnables share a wake-up and a write to
+    /// each peer.
     grid: Duration,
     slots: BTreeMap<RunnableId, Slot>,
     timers: BTreeSet<(Time, RunnableId)>,
@@ -253,8 +255,8 @@ impl EventLoop {
             self.runtime.yield_if(|| timeout.is_zero() || loop_handle.news.read(News::is_ready)).await;
             let take = loop_handle.news.until(|news| {
                 news.is_ready().then(|| {
-                    // If the loop must stop, leave `news` alone. Our `Drop` stops the runnables that are still in
-                    // `arrivals`.
+                    // If the loop must stop, leave `news` alone. Our `Drop` stops the runnables that are
+                    // still in `arrivals`.
                     if news.stop.is_none() {
                         core::mem::swap(news, &mut taken);
                     }
@@ -294,8 +296,8 @@ impl EventLoop {
             }
         }
         let now = self.loop_handle.now();
-        // Bound the iterations by the number of timers. Otherwise a runnable that keeps setting a timer with no
-        // delay could keep this round from ending.
+        // Bound the iterations by the number of timers. Otherwise a runnable that keeps setting a timer with
+        // no delay could keep this round from ending.
         for _ in 0..self.timers.len() {
             let Some((due, id)) = self.timers.first().copied().filter(|(due, _)| *due <= now) else { break };
             self.timers.remove(&(due, id));

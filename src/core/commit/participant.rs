@@ -206,7 +206,8 @@ impl<W: Payload> Participant<W> {
         self.table.counts.live
     }
 
-    /// The number of transactions that the application has not answered since before `Timer::Prepare` last expired.
+    /// The number of transactions that the application has not answered since before `Timer::Prepare` last
+    /// expired.
     #[must_use]
     pub fn unanswered(&self) -> usize {
         self.table

@@ -34,8 +34,8 @@ const SMALL_SNAPSHOT_BYTES: u64 = 64 << 20;
 
 /// The machine that contains an [`Applier`] with commands `C`.
 pub(crate) trait Owner<C>: Machine<Cell = raft::Cell, Entry = raft::Entry<C>> {
-    /// The message that the owner sends to itself to learn that a chunk is durable. When it arrives, the owner
-    /// must call [`Applier::save_chunk`].
+    /// The message that the owner sends to itself to learn that a chunk is durable. When it arrives, the
+    /// owner must call [`Applier::save_chunk`].
     const CHUNK_SAVED: Self::Message;
 
     fn message(message: raft::Message<C>) -> Self::Message;

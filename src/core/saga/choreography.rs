@@ -3,8 +3,8 @@
 //! # Start here
 //! Every node that carries out steps runs one [`Participant`]. It knows the [`Definition`](crate::saga::Definition), so it can tell by itself
 //! when its steps are due. Send [`Request::Begin`], answer each [`Notice::Call`] with [`Request::Answer`], and wait for
-//! [`Notice::Ended`]. The promises are those of [`saga`](super). `Message`, `Cell`, `Entry` and `Timer` are internal: an event
-//! loop passes and stores them unread.
+//! [`Notice::Ended`]. The promises are those of [`saga`](super). `Message`, `Cell`, `Entry` and `Timer` are
+//! internal: an event loop passes and stores them unread.
 //!
 //! # Protocol
 //! After *Sagas* (Garcia-Molina and Salem 1987); choreography is Richardson's (*Microservices Patterns*, 2018, 4.2.1).

@@ -1,7 +1,7 @@
 //! Handles requests from the application: begin, cancel, resolve and forget a saga.
 //!
-//! All replies wait until the earlier records are fsynced. That includes refusals: `RequestRefusal::Exists`, for
-//! example, may be due to a saga whose record a crash could still lose.
+//! All replies wait until the earlier records are fsynced. That includes refusals: `RequestRefusal::Exists`,
+//! for example, may be due to a saga whose record a crash could still lose.
 
 use alloc::boxed::Box;
 

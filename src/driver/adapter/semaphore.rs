@@ -90,8 +90,8 @@ fn fill(mut traffic: MutexGuard<'_, Traffic>) {
 }
 
 impl Permit<'_> {
-    /// Waits until the permit is admitted. Always combine this with a timeout: the admitted permits may belong
-    /// to futures that their task is not polling, so waiting for them could deadlock.
+    /// Waits until the permit is admitted. Always combine this with a timeout: the admitted permits may
+    /// belong to futures that their task is not polling, so waiting for them could deadlock.
     pub(in crate::driver) async fn turn(&self) {
         poll_fn(|cx| self.poll_turn(cx.waker().clone())).await;
     }

@@ -23,7 +23,8 @@ pub enum Event {
         /// A line for people, with the last errors.
         description: String,
     },
-    /// A step of a saga, or its compensation, has failed for the first time. The leader reports each step at most once a minute.
+    /// A step of a saga, or its compensation, has failed for the first time. The leader reports each step at
+    /// most once a minute.
     #[non_exhaustive]
     StepFailed {
         /// The key of the saga.
@@ -41,7 +42,8 @@ pub enum Event {
         max_bytes: u64,
     },
     /// A saga could not start, because the archive of ended sagas is full. Starts fail until the retention of
-    /// the oldest sagas has passed. It is reported as often as [`ArchiveNearlyFull`](Self::ArchiveNearlyFull).
+    /// the oldest sagas has passed. It is reported as often as
+    /// [`ArchiveNearlyFull`](Self::ArchiveNearlyFull).
     #[non_exhaustive]
     ArchiveFull {
         /// The size of the archive.
@@ -49,15 +51,15 @@ pub enum Event {
         /// The value of `max_archive_bytes`.
         max_bytes: u64,
     },
-    /// A step of sagas keeps failing at this leader, which would therefore transfer its leadership. It stays for
-    /// now, because a call is running that the next leader could not repeat.
+    /// A step of sagas keeps failing at this leader, which would therefore transfer its leadership. It stays
+    /// for now, because a call is running that the next leader could not repeat.
     #[non_exhaustive]
     YieldDeferred {
         /// A line for people, with the step and the saga of that call.
         description: String,
     },
-    /// The cluster comes from a disaster recovery, and holds every new saga until an operator lifts the hold. Each
-    /// node reports this once after its start.
+    /// The cluster comes from a disaster recovery, and holds every new saga until an operator lifts the hold.
+    /// Each node reports this once after its start.
     SagasHeld,
 }
 

@@ -36,7 +36,8 @@ impl Setup {
     const OVERHEAD_BYTES: usize = 64 << 10;
 
     /// Replicates the store on `nodes`, the voters that the cluster is created with, including `me`. The leader runs the steps, and
-    /// any node accepts requests. Once the members have [changed](ClusterHandle::change_members), the log overrides this list.
+    /// any node accepts requests. Once the members have [changed](ClusterHandle::change_members), the log
+    /// overrides this list.
     ///
     /// An address is a socket address, or a text such as `"db1:7100"`. The node listens on its own,
     /// unless [`listen_on`](Self::listen_on) names another socket.
@@ -56,9 +57,10 @@ impl Setup {
     /// The answer [`not_yet`](super::Failure::not_yet) counts as a success, and the later failures of that step do not count at this leader.
     ///
     /// A yield holds back no call. The leader hands over at the first moment at which no step runs that is
-    /// [at most once](super::Saga::at_most_once) or has one attempt, and reports [`YieldDeferred`](Event::YieldDeferred)
-    /// if it has to wait for that. For as long as a graceful stop would wait, it prefers a moment without any call. After that
-    /// the next leader repeats the running calls, which costs them no attempt.
+    /// [at most once](super::Saga::at_most_once) or has one attempt, and reports
+    /// [`YieldDeferred`](Event::YieldDeferred) if it has to wait for that. For as long as a graceful stop
+    /// would wait, it prefers a moment without any call. After that the next leader repeats the running
+    /// calls, which costs them no attempt.
     ///
     /// The service may be down for all nodes, so each node waits 10 minutes before it yields again. That pause doubles, up to 160 minutes,
     /// while the step keeps failing.
@@ -90,8 +92,8 @@ impl Setup {
         self
     }
 
-    /// For a node that joins a running cluster: it waits until it is [added](ClusterHandle::change_members) there. Its list of
-    /// [nodes](Self::replicated) needs no address but its own.
+    /// For a node that joins a running cluster: it waits until it is [added](ClusterHandle::change_members)
+    /// there. Its list of [nodes](Self::replicated) needs no address but its own.
     #[must_use]
     pub const fn joining(mut self) -> Self {
         self.is_joining = true;

@@ -1,6 +1,7 @@
 //! The members, health and events of a node that runs a machine [on Raft](crate::on_raft), such as sagas.
 //!
-//! An adapter wraps its machine in [`Watched`], passes the replica's notices to the [`ClusterMonitor`], and gives operators the [`ClusterHandle`].
+//! An adapter wraps its machine in [`Watched`], passes the replica's notices to the [`ClusterMonitor`], and
+//! gives operators the [`ClusterHandle`].
 #![allow(dead_code, reason = "each adapter uses a part, and each is a feature")]
 
 use core::convert::identity;
@@ -194,7 +195,8 @@ impl ClusterEvent for Event {
     }
 }
 
-/// The event loop's side of a [`ClusterHandle`], which publishes health and events. Drop it when the node stops.
+/// The event loop's side of a [`ClusterHandle`], which publishes health and events. Drop it when the node
+/// stops.
 pub(in crate::driver) struct ClusterMonitor<E = Event> {
     state: Arc<State>,
     events: Arc<Channel<E>>,

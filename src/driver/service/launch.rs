@@ -119,8 +119,8 @@ impl Site {
         stored: &dyn DurableState<Cell, Entry<Operation>>,
         space: Reading,
     ) -> Result<(DrivenReplica, Router), RecoverError> {
-        // Allow one call of the state machine per step, so that `DrivenReplica` can check the elapsed time after
-        // each.
+        // Allow one call of the state machine per step, so that `DrivenReplica` can check the elapsed time
+        // after each.
         config.max_calls_per_step = 1;
         fit_window(&mut config.raft, self.messages_out);
         let mut member = Member { me: self.me, config: Arc::new(config) };

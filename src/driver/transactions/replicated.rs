@@ -36,8 +36,8 @@ type Driver<W> = Shared<Watched<Replica<W>>>;
 /// What the handles of a replica share.
 pub(super) struct ReplicaNode<W: Work> {
     pub(super) handle: Handle<Watched<Replica<W>>>,
-    /// `ClusterHandle` contains `dyn Fn`s, so the compiler does not consider it unwind safe. We assert that it is:
-    /// it changes only under its own locks, so a panic in the caller leaves it intact.
+    /// `ClusterHandle` contains `dyn Fn`s, so the compiler does not consider it unwind safe. We assert that
+    /// it is: it changes only under its own locks, so a panic in the caller leaves it intact.
     pub(super) cluster: core::panic::AssertUnwindSafe<ClusterHandle>,
     waiters: Arc<Waiters<()>>,
 }

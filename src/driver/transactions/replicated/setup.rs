@@ -115,8 +115,9 @@ impl<W: Work> Setup<W> {
         self
     }
 
-    /// This replica is no founder: it waits until the leader [adds](crate::driver::service::ClusterHandle::change_members) it. Use it for each
-    /// start of that replica. Its list of nodes has itself and the current members.
+    /// This replica is no founder: it waits until the leader
+    /// [adds](crate::driver::service::ClusterHandle::change_members) it. Use it for each start of that
+    /// replica. Its list of nodes has itself and the current members.
     #[must_use]
     pub fn joining(mut self) -> Self {
         self.raft.iter_mut().for_each(|raft| raft.voters.clear());
