@@ -11,6 +11,7 @@
 
 mod all_rows;
 mod conflicts;
+mod failures;
 mod keys;
 mod sample;
 mod table;

@@ -104,7 +104,6 @@
 //!
 //! - It omits virtual tables, and does not search the files for corruption. So a corrupt value shows only once a
 //!   command changes its row, or copies it into another.
-//! - It omits the writes of a trigger whose statement ends with `FAIL` before it has changed a row itself.
 //! - It can miss a row that `REPLACE` removes if the unique index depends on the rowid that SQLite is about to
 //!   assign, or has a `NOT NULL` column whose default is an unquoted word.
 //! - Below level 3 of the cluster, it covers only 64 rows of each command, and neither `WITHOUT ROWID` tables

@@ -8,6 +8,8 @@
 //! triggers, which report the primary key. Other triggers report the former rowid of a row whose rowid changes,
 //! and the rows that `REPLACE` removes (`conflicts.rs`). The pre-update hook would report all of these, but
 //! `rusqlite` offers it only through bindgen, so every user would need libclang to build this package.
+//!
+//! `failures.rs` covers the statements that fail, but keep some of their changes.
 
 use std::sync::{Arc, Mutex};
 
@@ -16,6 +18,7 @@ use rusqlite::functions::FunctionFlags;
 use rusqlite::types::{Null, ValueRef};
 
 use super::conflicts::may_replace;
+use super::failures::{Failures, MAY_FAIL_FUNCTION, RAISE_FUNCTION, may_fail, read_witness};
 use super::keys::Keys;
 use super::table::{MAY_REPLACE_FUNCTION, NOTE_FUNCTION, Table};
 use super::{quoted, table_names};
@@ -39,6 +42,10 @@ struct Changes {
     /// Whether a constraint or a trigger may use `REPLACE`, so that any statement can remove rows.
     schema_may_replace: bool,
     statement_may_replace: bool,
+    failures: Failures,
+    statement_may_fail: bool,
+    /// The witness (see `failures.rs`) from before the running statement, if that statement has raised it.
+    former_witness: Option<i64>,
 }
 
 impl AllRows {
@@ -56,6 +63,15 @@ impl AllRows {
         connection.create_scalar_function(MAY_REPLACE_FUNCTION, 0, flags, move |_| {
             Ok(lock(&shared).statement_may_replace)
         })?;
+        let shared = Arc::clone(&changes);
+        connection.create_scalar_function(MAY_FAIL_FUNCTION, 0, flags, move |_| {
+            Ok(lock(&shared).statement_may_fail)
+        })?;
+        let shared = Arc::clone(&changes);
+        connection.create_scalar_function(RAISE_FUNCTION, 1, flags, move |arguments| {
+            let former = *lock(&shared).former_witness.get_or_insert(arguments.get(0)?);
+            Ok(former.wrapping_add(1))
+        })?;
         Ok(Self { changes, has_predecessor })
     }
 
@@ -67,10 +83,11 @@ impl AllRows {
                 || name.starts_with("quorate_")
                 || (self.has_predecessor && name.eq_ignore_ascii_case("stamp"))
         };
+        let failures = Failures::read(connection)?;
         let mut tables = Vec::new();
         for name in table_names(connection)?.into_iter().filter(|name| !is_internal(name)) {
             let table = Table::read(connection, name)?;
-            table.create_triggers(connection, tables.len())?;
+            table.create_triggers(connection, tables.len(), &failures)?;
             tables.push(table);
         }
         let query = "SELECT sql FROM sqlite_schema WHERE type IN ('table', 'trigger')";
@@ -78,6 +95,7 @@ impl AllRows {
             connection.prepare(query)?.query_map([], |row| row.get(0))?.collect::<Result<_, _>>()?;
         let mut changes = lock(&self.changes);
         changes.tables = tables;
+        changes.failures = failures;
         changes.schema_may_replace = schema.iter().any(|sql| may_replace(sql));
         Ok(())
     }
@@ -108,17 +126,30 @@ impl AllRows {
         changes.keys.push(table, key);
     }
 
-    /// Returns how many changes we have noted, for [`forget_since`](Self::forget_since).
+    /// Returns how many changes we have noted, for [`end_failed_statement`](Self::end_failed_statement).
     pub(crate) fn begin_statement(&self, sql: &str) -> usize {
         let mut changes = lock(&self.changes);
         changes.statement_may_replace = changes.schema_may_replace || may_replace(sql);
+        changes.statement_may_fail = changes.failures.schema_may_fail || may_fail(sql);
+        changes.former_witness = None;
         changes.keys.len()
     }
 
-    /// Forgets the changes of a statement that SQLite has rolled back. Which rows the statement had reached
-    /// by then depends on the query plan.
-    pub(crate) fn forget_since(&self, position: usize) {
-        lock(&self.changes).keys.truncate(position);
+    /// Forgets the changes since `position` if SQLite has rolled the statement back (see `failures.rs`).
+    pub(crate) fn end_failed_statement(
+        &self,
+        connection: &Connection,
+        position: usize,
+    ) -> rusqlite::Result<()> {
+        let mut changes = lock(&self.changes);
+        let is_rolled_back = match changes.former_witness {
+            Some(former) => read_witness(connection)? == former,
+            None => connection.changes() == 0,
+        };
+        if is_rolled_back {
+            changes.keys.truncate(position);
+        }
+        Ok(())
     }
 
     /// Reads the rows that have changed so far, because the migration may rename or drop their tables. We watch

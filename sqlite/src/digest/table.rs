@@ -3,6 +3,7 @@
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, params_from_iter};
 
+use super::failures::{Failures, MAY_FAIL_FUNCTION, raise_witness};
 use super::{Hash, conflicts, quoted};
 use crate::foreign_keys::pragma_rows;
 
@@ -85,7 +86,12 @@ impl Table {
 
     /// Lets the table report, under the number `index`, the changes that the update hook misses. SQLite runs
     /// temporary triggers before the application's, so a `RAISE(IGNORE)` in those cannot skip ours.
-    pub(super) fn create_triggers(&self, connection: &Connection, index: usize) -> rusqlite::Result<()> {
+    pub(super) fn create_triggers(
+        &self,
+        connection: &Connection,
+        index: usize,
+        failures: &Failures,
+    ) -> rusqlite::Result<()> {
         let table = quoted(&self.name);
         let note = |prefix: &str| {
             let key: String = self.key.iter().map(|column| format!(", {prefix}{column}")).collect();
@@ -101,6 +107,18 @@ impl Table {
             create("inserted", "AFTER INSERT", "", &[note("new.")])?;
             create("updated", "AFTER UPDATE", "", &[note("old."), note("new.")])?;
             create("deleted", "AFTER DELETE", "", &[note("old.")])?;
+        }
+        if failures.needs_witness() {
+            let condition = format!("WHEN {MAY_FAIL_FUNCTION}()");
+            for (event, rows) in
+                [("INSERT", &["new."][..]), ("UPDATE", &["old.", "new."]), ("DELETE", &["old."])]
+            {
+                let mut body = vec![raise_witness()];
+                if failures.may_interrupt(&self.name) {
+                    body.extend(rows.iter().copied().map(note));
+                }
+                create(&format!("witness_{event}"), &format!("BEFORE {event}"), &condition, &body)?;
+            }
         }
         if !self.has_usable_key() {
             return Ok(());

@@ -80,6 +80,85 @@ fn rows_of_triggers_cascades_and_or_fail_count() {
     }
 }
 
+/// Each statement fails before it has changed a row itself, so SQLite counts no changes for it.
+#[test]
+fn rows_that_a_trigger_writes_before_fail_count() {
+    let cases = [
+        ("", "BEFORE INSERT ON source", "", "INSERT OR FAIL INTO source VALUES (-1)"),
+        ("", "BEFORE UPDATE ON source", "", "update or fail source SET n = -1"),
+        ("ON CONFLICT FAIL", "BEFORE INSERT ON source", "", "INSERT INTO source VALUES (1)"),
+        ("", "BEFORE DELETE ON source", "SELECT RAISE(FAIL, 'no');", "DELETE FROM source"),
+        ("", "INSTEAD OF INSERT ON shown", "SELECT RAISE(FAIL, 'no');", "INSERT INTO shown VALUES (2)"),
+        ("", "INSTEAD OF DELETE ON shown", "INSERT OR FAIL INTO source VALUES (1);", "DELETE FROM shown"),
+    ];
+    for table in TABLES {
+        for (policy, event, rest, text) in cases {
+            for write in [
+                "UPDATE t SET v = v + 1",
+                "DELETE FROM t WHERE v = 2",
+                "INSERT INTO t (k, v) SELECT 9, max(v) FROM t",
+            ] {
+                let schema = format!(
+                    "{table}; {}; CREATE TABLE source (n UNIQUE {policy} CHECK (n > 0)); INSERT INTO source VALUES (1);
+                     CREATE VIEW shown AS SELECT n FROM source; CREATE TRIGGER early {event} BEGIN {write}; {rest} END",
+                    fill(2)
+                );
+                assert!(
+                    reveals(&schema, "UPDATE t SET v = 7 WHERE k = 2", &careless(&[text])),
+                    "{schema}: {text}"
+                );
+            }
+        }
+    }
+}
+
+/// The child's trigger fails after the parent has changed, and before any `AFTER` trigger of the parent.
+#[test]
+fn a_parent_counts_if_its_cascade_ends_with_fail() {
+    for kind in ["", "WITHOUT ROWID"] {
+        let schema = format!(
+            "CREATE TABLE parent (id INTEGER PRIMARY KEY, v) {kind};
+             CREATE TABLE child (id REFERENCES PARENT ON UPDATE CASCADE ON DELETE CASCADE);
+             CREATE TRIGGER one AFTER UPDATE ON child BEGIN SELECT RAISE(FAIL, 'no'); END;
+             CREATE TRIGGER two AFTER DELETE ON child BEGIN SELECT RAISE(FAIL, 'no'); END;
+             INSERT INTO parent VALUES (1, 0), (2, 0)"
+        );
+        for text in [
+            "UPDATE parent SET id = 9 WHERE id = #",
+            "DELETE FROM parent WHERE id = #",
+            "REPLACE INTO parent VALUES (#, 0)",
+        ] {
+            // The child's row is the same in the end, so only the parent's rows can make a difference.
+            let [one, other] = ["1", "2"].map(|id| {
+                let mut fixture = Fixture::new(&schema);
+                let texts = [format!("INSERT INTO child VALUES ({id})"), text.replace('#', id)];
+                assert_eq!(fixture.apply(Command::Careless(texts.into())).unwrap(), "[Some(1), None]");
+                assert_eq!(fixture.read(&format!("SELECT count(*) FROM parent WHERE id = {id}")), "0");
+                fixture.digest()
+            });
+            assert_ne!(one, other, "{kind}: {text}");
+        }
+    }
+}
+
+#[test]
+fn an_aborted_statement_does_not_count_beside_fail() {
+    for table in TABLES {
+        let schema = format!(
+            "{table}; {}; CREATE TRIGGER judge AFTER UPDATE ON t BEGIN
+                 SELECT RAISE(FAIL, 'zero') WHERE new.v = 0; SELECT RAISE(ABORT, 'negative') WHERE new.v = -3;
+             END",
+            fill(5)
+        );
+        let kept = "UPDATE t SET v = 0 WHERE k = 5";
+        let aborted = "UPDATE t SET v = -v";
+        let expected = digest_after(&schema, careless(&[kept]));
+        for texts in [[kept, aborted], [aborted, kept]] {
+            assert_eq!(digest_after(&schema, careless(&texts)), expected, "{table}");
+        }
+    }
+}
+
 /// In one database, the row that conflicts has been corrupted so that it does not, and stays.
 #[test]
 fn a_row_that_replace_removes_counts() {
