@@ -185,9 +185,10 @@ impl<V> Table<V> {
         self.blocks.iter().flat_map(|(start, block)| dots_at(*start, block.offsets))
     }
 
+    /// The values of each block, in ascending order of their dots.
     #[cfg(feature = "serde")]
-    pub(super) fn values(&self) -> impl Iterator<Item = &V> {
-        self.blocks.iter().flat_map(|(_, block)| &block.values)
+    pub(super) fn value_slices(&self) -> impl Iterator<Item = &[V]> {
+        self.blocks.iter().map(|(_, block)| block.values.as_slice())
     }
 
     pub(super) fn dots(&self, dots: &mut Vec<Dot>) {

@@ -12,7 +12,7 @@ use core::fmt;
 use core::marker::PhantomData;
 
 use serde::de::{Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
-use serde::ser::SerializeStruct;
+use serde::ser::{SerializeSeq, SerializeStruct};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smallvec::SmallVec;
 
@@ -47,22 +47,37 @@ const HISTORY: Layout = Layout { name: "History", fields: &["seen", "overtaken"]
 type ByActor<V> = Vec<(Actor, Vec<(u64, V)>)>;
 
 #[derive(Serialize, Deserialize)]
-struct PackedList<T, P> {
-    items: Column<T>,
-    heads: Column<P>,
+struct PackedList<Items, Heads> {
+    items: Column<Items>,
+    heads: Column<Heads>,
     continuations: Runs,
 }
 
+/// `values` is written from [`TableValues`], and read into a `Vec`.
 #[derive(Serialize, Deserialize)]
-struct Column<V> {
+struct Column<Values> {
     dots: Runs,
-    values: Vec<V>,
+    values: Values,
+}
+
+/// Serialises the values of a table as one sequence. Saving a text serialises each character several times,
+/// and a loop over each block costs much less than a flattened iterator.
+struct TableValues<'a, V>(&'a Table<V>);
+
+impl<V: Serialize> Serialize for TableValues<'_, V> {
+    fn serialize<Sink: Serializer>(&self, sink: Sink) -> Result<Sink::Ok, Sink::Error> {
+        let mut values = sink.serialize_seq(Some(self.0.value_slices().map(<[V]>::len).sum()))?;
+        for block in self.0.value_slices() {
+            block.iter().try_for_each(|value| values.serialize_element(value))?;
+        }
+        values.end()
+    }
 }
 
 impl<T: Serialize> Serialize for List<T> {
     fn serialize<Sink: Serializer>(&self, sink: Sink) -> Result<Sink::Ok, Sink::Error> {
         if is_walk::<Sink>() {
-            return sink.collect_seq(self.items.values());
+            return TableValues(&self.items).serialize(sink);
         }
         let Places { heads, continuations } = &self.places;
         let has_runs = self.form.0 == Form::Values || continuations.keys().nth(FEW_CONTINUATIONS).is_some();
@@ -92,7 +107,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for List<T> {
 
 impl<T> List<T> {
     fn checked(
-        read: Read<ByActor<T>, ByActor<Place>, PackedList<T, Place>, NoShape>,
+        read: Read<ByActor<T>, ByActor<Place>, PackedList<Vec<T>, Vec<Place>>, NoShape>,
     ) -> Result<Self, &'static str> {
         let PackedList { items, heads, continuations } = match read {
             Read::Plain(items, places) => return Ok(Self::indexed(entries(items)?, entries(places)?)),
@@ -110,8 +125,8 @@ impl<T> List<T> {
     }
 }
 
-fn column<V>(table: &Table<V>) -> Column<&V> {
-    Column { dots: Runs::of_table(table), values: table.values().collect() }
+fn column<V>(table: &Table<V>) -> Column<TableValues<'_, V>> {
+    Column { dots: Runs::of_table(table), values: TableValues(table) }
 }
 
 fn by_actor<V>(ascending: impl Iterator<Item = (Dot, V)>) -> ByActor<V> {
