@@ -7,6 +7,7 @@ use serde::de::DeserializeOwned;
 
 use super::kernel::{History, Part};
 use super::packing::Form;
+use super::serial::Lenient;
 use super::shape::{Shape, misfit};
 use super::store::Derived;
 use super::{Crdt, DotStore};
@@ -123,7 +124,7 @@ impl<S: DotStore + Serialize + DeserializeOwned> Crdt<S> {
         let mut state: Self = wire::Encoding::decode(bytes).map_err(|_| {
             // The checksum is right, so the type has changed. The store comes first, and decodes by itself if
             // the difference is in a field of a `Document`.
-            let field = take_header::<S>(bytes).ok().and_then(|(store, _)| misfit(&store));
+            let field = take_header::<Lenient<S>>(bytes).ok().and_then(|(Lenient(store), _)| misfit(&store));
             DecodeError::ChangedType { field: field.unwrap_or_default() }
         })?;
         let check = shape.check(&state.store).map_err(|_| DecodeError::Malformed)?;

@@ -2,6 +2,7 @@
 //! invariant.
 
 mod forms;
+mod lenient;
 mod runs;
 
 use alloc::borrow::Cow;
@@ -22,6 +23,9 @@ use crate::clock::{Dot, DotRange};
 use crate::durable::RecoverError;
 use crate::serial::deserialize_checked;
 use forms::Shaped;
+pub(super) use lenient::Lenient;
+#[cfg(feature = "derive")]
+pub(super) use lenient::is_lenient;
 
 type Checked = Result<(), &'static str>;
 
@@ -176,10 +180,10 @@ impl<'de, S: Deserialize<'de> + Serialize + DotStore> Deserialize<'de> for Delta
         #[derive(serde::Deserialize)]
         #[serde(rename = "Delta")]
         struct Unchecked<S> {
-            store: S,
+            store: Lenient<S>,
             history: Shaped<History, Shape>,
         }
-        let Unchecked { store, history } = Unchecked::deserialize(source)?;
+        let Unchecked { store: Lenient(store), history } = Unchecked::deserialize(source)?;
         let history = history.checked(&store)?;
         if let Err(problem) = history.check_store(&store) {
             return Ok(Self { store: S::default(), history: history.of_invalid(&store, problem)? });
@@ -193,10 +197,10 @@ impl<'de, S: Deserialize<'de> + Serialize + DotStore> Deserialize<'de> for Crdt<
         #[derive(serde::Deserialize)]
         #[serde(rename = "Crdt")]
         struct Unchecked<S> {
-            store: S,
+            store: Lenient<S>,
             history: Shaped<History, Shape>,
         }
-        let Unchecked { store, history } = Unchecked::deserialize(source)?;
+        let Unchecked { store: Lenient(store), history } = Unchecked::deserialize(source)?;
         let history = history.checked(&store)?;
         let mut state = Self::of(store, history);
         state.take_lineage();

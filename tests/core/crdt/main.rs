@@ -3,6 +3,7 @@
 #![allow(missing_docs, unreachable_pub, reason = "a test")]
 
 mod backups;
+mod bare_records;
 mod changed_types;
 mod clients;
 mod clocks;

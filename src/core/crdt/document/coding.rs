@@ -22,6 +22,7 @@ use crate::crdt::flag::{GrowFlag, TwoPhaseFlag};
 use crate::crdt::map::{Slot, Tenant};
 use crate::crdt::record_map::{RecordMap, Versions};
 use crate::crdt::register::Writes;
+use crate::crdt::serial::Lenient;
 use crate::crdt::store::{DotMap, Entries};
 use crate::crdt::{
     AddWinsSet, BoundedCounter, DisableWinsFlag, DotStore, EnableWinsFlag, GCounter, GSet, List, LwwMap,
@@ -101,7 +102,10 @@ fn parse<V: DeserializeOwned>(bytes: &[u8]) -> Coding<V> {
 pub(super) fn parse_if_known<V: DeserializeOwned>(bytes: &[u8]) -> Coding<Option<V>> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(Some(value)),
-        Err(postcard::DeserializerError::Custom(_)) => Ok(None),
+        // A value may contain a record, which rejects a field of another type. That is no unknown variant.
+        Err(postcard::DeserializerError::Custom(_)) if postcard::from_bytes::<Lenient<V>>(bytes).is_err() => {
+            Ok(None)
+        }
         _ => Err(MISFIT),
     }
 }
