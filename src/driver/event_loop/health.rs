@@ -36,6 +36,8 @@ pub struct NodeHealth {
     /// The entries that its store cannot read, up to 32.
     pub damage: Vec<StoreDamage>,
     pub(in crate::driver) cluster: ClusterId,
+    /// Why the node's adapter is not ready, with the remedy.
+    pub(in crate::driver) unready_cause: Option<&'static str>,
     /// Whether the node has failed, even if `condition` is still `Stopping`. It stays there for as long as a
     /// task of the application hangs.
     has_failed: bool,
@@ -78,6 +80,7 @@ impl NodeHealth {
             disk_busy_for: disk.busy_for(),
             damage: disk.damage(),
             cluster: peers.identity().cluster,
+            unready_cause: None,
             has_failed: false,
         }
     }
@@ -96,7 +99,7 @@ impl NodeHealth {
 
     /// Whether the node is ready, for kinds of nodes that need no peers or quorum.
     pub(in crate::driver) fn is_ready(&self) -> bool {
-        self.is_running() && self.disk_busy_for <= STALLED_DISK
+        self.is_running() && self.disk_busy_for <= STALLED_DISK && self.unready_cause.is_none()
     }
 }
 
@@ -130,6 +133,9 @@ impl fmt::Display for NodeHealth {
             NodeCondition::Stopping => f.write_str("stopping")?,
             NodeCondition::Stopped => f.write_str("stopped")?,
             NodeCondition::Failed(error) => write!(f, "failed: {error}")?,
+        }
+        if let Some(cause) = self.unready_cause {
+            write!(f, "\nnot ready: {cause}")?;
         }
         if self.disk_busy_for > SLOW_DISK {
             write!(f, "\nthe disk has hung for {:.1?}: check the device", self.disk_busy_for)?;

@@ -6,6 +6,7 @@ mod handle;
 mod limits;
 mod queue;
 mod records;
+mod stalls;
 mod subscriptions;
 mod workload;
 
