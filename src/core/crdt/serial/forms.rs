@@ -53,6 +53,8 @@ struct PackedList<Items, Heads> {
     continuations: Runs,
 }
 
+type DecodedList<T> = PackedList<Vec<T>, Vec<Place>>;
+
 /// `values` is written from [`TableValues`], and read into a `Vec`.
 #[derive(Serialize, Deserialize)]
 struct Column<Values> {
@@ -107,7 +109,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for List<T> {
 
 impl<T> List<T> {
     fn checked(
-        read: Read<ByActor<T>, ByActor<Place>, PackedList<Vec<T>, Vec<Place>>, NoShape>,
+        read: Read<ByActor<T>, ByActor<Place>, DecodedList<T>, NoShape>,
     ) -> Result<Self, &'static str> {
         let PackedList { items, heads, continuations } = match read {
             Read::Plain(items, places) => return Ok(Self::indexed(entries(items)?, entries(places)?)),
