@@ -12,7 +12,7 @@ use quorate_check::spec::Waiver::{
 ///   Simulations check that they recover without those bounds.
 /// - Older peers and failing disks have their own worlds, generators and tests.
 /// - A start repeats the notices of what it has recovered. If a crash cuts them short, the next start has the same disk, and
-///   repeats them all.
+///   repeats them all. `tests/restarts.rs` checks that for commit and CRDTs.
 macro_rules! shared {
     ($($waiver:expr),*) => {
         &[UnmetPremises, BoundedFairness, EndingRequests, OlderPeers, DiskFaults, WholeStarts, $($waiver),*]

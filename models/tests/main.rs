@@ -28,6 +28,7 @@ mod real_loop;
 mod recovered;
 mod reductions;
 mod refinement;
+mod restarts;
 mod simulate;
 mod smoke;
 mod state_machine;

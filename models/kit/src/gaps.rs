@@ -22,7 +22,7 @@ const PEERS_ARE_ALIKE: &str = "no message has another form for older peers";
 const DISK_FAULTS_OCCUR: &str = "the requests about free space and corruption are made";
 pub(crate) const WRONG_STARTS_OCCUR: &str = "the budget of wrong starts can be spent";
 const STARTS_FIT: &str = "the first starts and the prologue are within the bounds";
-const STARTS_ARE_WHOLE: &str = "no crash can separate the outputs of a start";
+const STARTS_ARE_WHOLE: &str = "no crash can separate the outputs of a first start";
 const PROLOGUE_ENDS: &str = "the prologue runs to its end";
 const REQUESTS_ARE_COUNTED: &str = "requests that depend on their count are counted";
 const REQUESTS_CAN_GO_ON: &str = "the requests that a `LeadsTo` allows for ever can go on for ever";
@@ -198,9 +198,9 @@ fn remedy_for_omission(gap: &str) -> Option<&'static str> {
         }
         STARTS_FIT => "raise that bound, or return `Waiver::BoundedStart` from `Spec::waivers`",
         STARTS_ARE_WHOLE => {
-            "a `Start` step has several outputs, and a world never crashes between them. Let `Start` send a message to its own \
-             node, and emit them in that step. If no property depends on their leaving together, return `Waiver::WholeStarts` \
-             from `Spec::waivers`"
+            "the first `Start` step of a node has several outputs, and a world begins after them. Let `Start` send a message to \
+             its own node, and emit them in that step. If no property depends on their leaving together, return \
+             `Waiver::FirstStart` from `Spec::waivers`, or `Waiver::WholeStarts` to keep later starts whole too"
         }
         PROLOGUE_ENDS => {
             "return one of the offered actions from `Spec::prologue`, and `None` after at most 256"

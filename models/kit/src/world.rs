@@ -293,6 +293,8 @@ pub struct Rules<S: Spec> {
     /// crashes. A crash limit of 0 would not do, because it would also apply to `Spec::prologue`, and
     /// so could change the initial worlds.
     explores_crashes: bool,
+    /// Whether a crash can interrupt the `Start` step of a restart.
+    interrupts_restarts: bool,
     pub(crate) rename_cache: PerThread<RenameCache>,
     step_cache: PerThread<StepCache>,
     pub(crate) notes: Notes,
@@ -322,6 +324,7 @@ impl<S: Spec> Rules<S> {
         // (see "Wrong starts" in `successors.rs`).
         let disks_last = limits.wrong_starts_max() == 0;
         let has_admission = !spec.waivers().contains(&Waiver::Admission);
+        let interrupts_restarts = !spec.waivers().contains(&Waiver::WholeStarts);
         Self {
             spec,
             limits,
@@ -338,6 +341,7 @@ impl<S: Spec> Rules<S> {
             has_admission,
             replays_walks: false,
             explores_crashes: true,
+            interrupts_restarts,
             rename_cache: PerThread::default(),
             step_cache: PerThread::default(),
             notes: Notes::default(),
@@ -376,6 +380,13 @@ impl<S: Spec> Rules<S> {
     #[must_use]
     pub fn without_layers(self) -> Self {
         Self { layers: false, ..self }
+    }
+
+    /// Lets crashes interrupt restarts even if the spec has [`Waiver::WholeStarts`]. One small world can then check what the larger
+    /// worlds of that spec leave out.
+    #[must_use]
+    pub fn with_interrupted_restarts(self) -> Self {
+        Self { interrupts_restarts: true, ..self }
     }
 
     /// Whether the search may skip a world if it has already visited one that differs only in having spent

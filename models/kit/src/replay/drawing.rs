@@ -48,8 +48,10 @@ pub(super) fn drawing(
         for notice in rules.notice_texts(&world, action) {
             scene.extend_last_label(notice);
         }
-        if let Action::Crash(_, CrashPoint::InStep { .. }, _) = action {
+        let mut interrupted = action;
+        while let Action::Crash(_, CrashPoint::InStep { step, .. }, _) = interrupted {
             scene.extend_last_label("crash and restart".to_owned());
+            interrupted = &**step;
         }
         scene.update_messages(action.step(), &next);
         scene.update_phases(&next);

@@ -77,7 +77,7 @@ impl<S: Spec> Rules<S> {
             }
             Action::Crash(_, CrashPoint::InStep { step, outputs }, _) => {
                 let whole = self.apply_in_place(&mut world.clone(), step).ok().flatten();
-                let lost = whole.iter().flat_map(|transition| transition.outputs()).skip(*outputs);
+                let lost = whole.iter().flat_map(|transition| transition.last_outputs()).skip(*outputs);
                 let lost: Vec<_> = lost.map(|output| output_text(self.spec(), output)).collect();
                 format!("{}, losing {}", describe_action(self.spec(), world, action), lost.join("; "))
             }
@@ -256,7 +256,9 @@ fn describe_action<S: Spec>(spec: &S, world: &World<S>, action: &ActionOf<S>) ->
             format!("{id}: crash, {parts}")
         }
         Action::Crash(id, CrashPoint::InStep { step, .. }, _) => {
-            format!("{}, and {id} crashes during that step", describe_action(spec, world, step))
+            let is_restart = matches!(**step, Action::Crash(..) | Action::WrongStart(..));
+            let moment = if is_restart { "its next start" } else { "that step" };
+            format!("{}, and {id} crashes during {moment}", describe_action(spec, world, step))
         }
         Action::WrongStart(id, mistake, _) => match node(id) {
             Some(node) => wrong_start(spec, *id, node, *mistake),

@@ -60,7 +60,9 @@ pub enum Waiver {
     Encoding,
     /// No crash separates the outputs of a step that wait for no record.
     WholeSteps,
-    /// A `Start` step has several outputs that wait for no record, and a crash within the budget could separate them. A world
-    /// crashes and restarts a node in one action, so it has no such run. [`WholeSteps`](Self::WholeSteps) includes this waiver.
+    /// No crash separates the outputs of a `Start` step that wait for no record. [`WholeSteps`](Self::WholeSteps) includes this waiver.
+    ///
+    /// Without it, a crash can interrupt each restart, up to two in a row. A world begins after the first `Start` step of each node,
+    /// so it is a gap if a crash could separate the outputs of that one.
     WholeStarts,
 }

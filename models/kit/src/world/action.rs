@@ -44,7 +44,7 @@ pub enum CrashPoint<M, T, R> {
     Pending(CrashCut),
     /// While the outputs of a step leave the node one by one. Every effect that waits for the disk is lost.
     InStep {
-        /// The action that runs the step.
+        /// The action that runs the step. If that is a crash or a wrong start, the step is the `Start` that follows it.
         step: Box<Action<M, T, R>>,
         /// How many of its outputs leave.
         outputs: usize,
@@ -59,10 +59,13 @@ impl<M, T, R> CrashPoint<M, T, R> {
     }
 
     /// What happens to the effects that wait for the disk.
-    pub(crate) const fn cut(&self) -> CrashCut {
+    pub(crate) fn cut(&self) -> CrashCut {
         match self {
             Self::Pending(cut) => *cut,
-            Self::InStep { .. } => CrashCut::after(0),
+            Self::InStep { step, .. } => match &**step {
+                Action::Crash(_, earlier, _) => earlier.cut(),
+                _ => CrashCut::after(0),
+            },
         }
     }
 }
@@ -115,10 +118,10 @@ impl<M, T, R> Action<M, T, R> {
         }
     }
 
-    /// The step that this crash interrupts, or else the action itself.
+    /// The first step that this crash interrupts, or else the action itself.
     pub(crate) fn step(&self) -> &Self {
         match self {
-            Self::Crash(_, CrashPoint::InStep { step, .. }, _) => step,
+            Self::Crash(_, CrashPoint::InStep { step, .. }, _) => step.step(),
             _ => self,
         }
     }

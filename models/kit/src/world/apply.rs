@@ -135,39 +135,21 @@ impl<S: Spec> Rules<S> {
                 (*id, None)
             }
             Action::Flush(id) => (*id, Some(self.apply_event(next, *id, &Cause::Flush, &Script::new())?)),
-            Action::Crash(id, point, script) => {
-                next.spend(|spent| &mut spent.crashes, self.limits.crashes, "crashes")?;
-                let passage = match point {
-                    CrashPoint::Pending(cut) => self.apply_event(next, *id, &Cause::Crash(*cut), script)?,
-                    CrashPoint::InStep { step, outputs } => {
-                        check_possible(step.node() == Some(*id))?;
-                        self.apply_step(next, step, Some((*outputs, script)))?.1
-                    }
-                };
-                (*id, Some(passage))
-            }
-            Action::WrongStart(id, mistake, script) => {
-                check_possible(self.allows_wrong_start(next, *id, *mistake))?;
-                // The budget for wrong starts does not apply to a simulation. There, only the spec's
-                // `survives_wrong_start`, checked above, restricts them.
-                let most = (!self.is_simulation).then(|| self.limits.wrong_starts_max());
-                next.spend(|spent| &mut spent.wrong_starts, most, "wrong_starts")?;
-                (*id, Some(self.apply_event(next, *id, &Cause::WrongStart(*mistake), script)?))
-            }
-            step => self.apply_step(next, step, None).map(|(id, passage)| (id, Some(passage)))?,
+            step => self.apply_step(next, step, &[]).map(|(id, passage)| (id, Some(passage)))?,
         };
         self.canonicalize_node(next, touched);
         self.remove_without_effect(next, touched);
         Ok(passage)
     }
 
-    /// Applies an action that passes one input to a machine, and returns its node and its transition. If a crash
-    /// interrupts the step, `interruption` has the number of outputs that leave, and the script of the restart.
+    /// Applies an action that ends with a step of a machine, and returns its node and its transition. Each of the
+    /// `interruptions` is a crash, with the number of outputs that leave before it, and the script of its restart. The
+    /// first interrupts that step, and each further one the restart before it.
     fn apply_step(
         &self,
         next: &mut World<S>,
         step: &ActionOf<S>,
-        interruption: Option<(usize, &Script)>,
+        interruptions: &[(usize, &Script)],
     ) -> Result<(NodeId, Arc<Transition<S>>), Refused> {
         let flying;
         let (id, cause, script) = match step {
@@ -190,21 +172,46 @@ impl<S: Spec> Rules<S> {
                 (*id, Cause::Request(request), script)
             }
             Action::Inbox(id, pick, script) => (*id, Cause::Inbox(*pick), script),
-            Action::Flush(_)
-            | Action::Drop(_)
-            | Action::Crash(..)
-            | Action::WrongStart(..)
-            | Action::Tick(..) => {
-                return Err(Refused::Impossible);
+            Action::Crash(id, point, script) => {
+                next.spend(|spent| &mut spent.crashes, self.limits.crashes, "crashes")?;
+                match point {
+                    CrashPoint::Pending(cut) => (*id, Cause::Crash(*cut), script),
+                    CrashPoint::InStep { step, outputs } => {
+                        check_possible(step.node() == Some(*id))?;
+                        return self.apply_step(
+                            next,
+                            step,
+                            &[&[(*outputs, script)][..], interruptions].concat(),
+                        );
+                    }
+                }
             }
-        };
-        let passage = match interruption {
-            Some((outputs, restart)) => {
-                self.apply_event(next, id, &Cause::Interrupted { step: &cause, script, outputs }, restart)
+            Action::WrongStart(id, mistake, script) => {
+                check_possible(self.allows_wrong_start(next, *id, *mistake))?;
+                // The budget for wrong starts does not apply to a simulation. There, only the spec's
+                // `survives_wrong_start`, checked above, restricts them.
+                let most = (!self.is_simulation).then(|| self.limits.wrong_starts_max());
+                next.spend(|spent| &mut spent.wrong_starts, most, "wrong_starts")?;
+                (*id, Cause::WrongStart(*mistake), script)
             }
-            None => self.apply_event(next, id, &cause, script),
+            Action::Flush(_) | Action::Drop(_) | Action::Tick(..) => return Err(Refused::Impossible),
         };
-        Ok((id, passage?))
+        Ok((id, self.apply_interrupted(next, id, &cause, script, interruptions)?))
+    }
+
+    /// Applies `cause` together with its `interruptions` (see `apply_step`), as one event.
+    fn apply_interrupted(
+        &self,
+        next: &mut World<S>,
+        id: NodeId,
+        cause: &Cause<'_, S>,
+        script: &Script,
+        interruptions: &[(usize, &Script)],
+    ) -> Result<Arc<Transition<S>>, Refused> {
+        let Some((&(outputs, restart), later)) = interruptions.split_first() else {
+            return self.apply_event(next, id, cause, script);
+        };
+        self.apply_interrupted(next, id, &Cause::Interrupted { step: cause, script, outputs }, restart, later)
     }
 
     /// Applies one event to one node, and updates the network and the history.

@@ -27,7 +27,7 @@ struct StepRunner<'a, S: Spec> {
     facts: StepFacts,
     /// How often each step of the machine is run again, to test that it is deterministic.
     repetitions: usize,
-    /// How many outputs leave in the next phase before a crash interrupts it.
+    /// How many outputs leave in the next step before a crash interrupts it.
     outputs_max: Option<usize>,
     /// The worker's cache of nodes and messages; `None` in simulations.
     interner: Option<&'a mut Interner>,
@@ -95,12 +95,14 @@ impl<S: Spec> StepRunner<'_, S> {
             Cause::Flush => return self.flush(),
             Cause::Crash(cut) => return self.crash(*cut, script),
             Cause::Interrupted { step, script: step_script, outputs } => {
-                self.outputs_max = Some(*outputs);
+                // A limit that is already set belongs to a further crash, which interrupts the restart below.
+                let restart_outputs_max = self.outputs_max.replace(*outputs);
                 self.run(step, step_script)?;
                 // `release_outputs` has cleared the limit only if an output was left to lose.
                 if self.outputs_max.is_some() {
                     return Err(Refused::Impossible);
                 }
+                self.outputs_max = restart_outputs_max;
                 return self.crash(CrashCut::after(0), script);
             }
             Cause::WrongStart(mistake) => return self.start_wrongly(*mistake, script),
@@ -114,7 +116,7 @@ impl<S: Spec> StepRunner<'_, S> {
         // Don't count the initial `Start` step as progress. It runs while the initial world is built, so it
         // does not show that the search explored anything.
         let has_progress = has_progress && !matches!(cause, Cause::Start);
-        let has_separable_start = self.rules.can_separate_start(cause, &self.step);
+        let has_separable_start = self.rules.can_separate_first_start(cause, &self.step);
         StepFacts { has_progress, has_separable_start, ..self.facts }
     }
 

@@ -114,6 +114,21 @@ impl<S: Spec> Cause<'_, S> {
         if let Self::Request(request) = self { Some(*request) } else { None }
     }
 
+    /// The number of phases that this cause has, unless a violation cuts it short (see `Phase`).
+    const fn phase_count(&self) -> usize {
+        match self {
+            Self::Interrupted { step, .. } => step.phase_count() + 3,
+            Self::Crash(_) => 3,
+            Self::WrongStart(_) => 4,
+            _ => 1,
+        }
+    }
+
+    /// Whether a crash interrupts the outputs of phase number `at`.
+    const fn interrupts(&self, at: usize) -> bool {
+        matches!(self, Self::Interrupted { step, .. } if at + 1 == step.phase_count() || step.interrupts(at))
+    }
+
     /// The `Event` that `Spec::observe` receives for phase number `at` of this cause (see `Phase`). `refused`
     /// says whether recovery rejected the disk of a wrong start.
     fn event<'e>(&'e self, id: NodeId, before: &'e Node<S>, at: usize, refused: bool) -> Event<'e, S> {
@@ -130,11 +145,11 @@ impl<S: Spec> Cause<'_, S> {
                 Some(PendingInput::Request(request)) => Event::Requested(request),
                 _ => Event::Loaded,
             },
-            Self::Interrupted { step, .. } => match at {
-                0 => step.event(id, before, at, refused),
-                1 => Event::Crashed,
-                2 => Event::Recovered,
-                _ => Event::Started,
+            Self::Interrupted { step, .. } => match at.checked_sub(step.phase_count()) {
+                None => step.event(id, before, at, refused),
+                Some(0) => Event::Crashed,
+                Some(1) => Event::Recovered,
+                Some(_) => Event::Started,
             },
             Self::Crash(_) | Self::WrongStart(_) if at == 0 => Event::Crashed,
             Self::WrongStart(mistake) if at == 1 => Event::WrongStart { mistake: *mistake, refused },
@@ -179,7 +194,7 @@ pub(super) struct CachedStep<S: Spec> {
 
 /// One observable event within an action. Most actions have one phase. A crash has three (`Crashed`,
 /// `Recovered`, `Started`), and a wrong start has `WrongStart` as a fourth, after `Crashed`. A crash that interrupts a
-/// step begins with the phase of that step.
+/// step begins with the phases of the action that runs that step.
 pub(super) struct Phase<S: Spec> {
     pub(super) after: Arc<Frozen<S>>,
     pub(super) outputs: Outputs<S>,
@@ -225,8 +240,12 @@ impl<S: Spec> Transition<S> {
 
     /// Whether the node sent a message in its last phase. After a crash, this is the first step after recovery.
     pub(crate) fn sends_in_last_phase(&self) -> bool {
-        let last = self.step.phases.last();
-        last.is_some_and(|stage| stage.outputs.iter().any(|output| matches!(output, Output::Send { .. })))
+        self.last_outputs().iter().any(|output| matches!(output, Output::Send { .. }))
+    }
+
+    /// The outputs that left the node in its last phase.
+    pub(crate) fn last_outputs(&self) -> &[OutputOf<S::Machine>] {
+        self.step.phases.last().map_or(&[], |stage| &stage.outputs[..])
     }
 
     /// Whether a message has merged with an equal one before it could leave the node.
@@ -335,7 +354,7 @@ impl<S: Spec> Rules<S> {
             tally.step_facts.add(facts);
         }
         // An interrupted step also happens without the crash, and counts there. So count only the crash.
-        let first = usize::from(matches!(cause, Cause::Interrupted { .. }));
+        let first = if let Cause::Interrupted { step, .. } = cause { step.phase_count() } else { 0 };
         if let Some(last) = course.phases.last().filter(|_| !course.is_dropped) {
             let from = course.phases[..first].last().map_or(before, |phase| &phase.after);
             let event = cause.event(id, before, first, false);
@@ -382,7 +401,7 @@ impl<S: Spec> Rules<S> {
             let verdict = catch_property_panic(|| self.spec.observe(&seen, &mut history));
             // An observer may rightly demand that a step has all its outputs. It judges the complete step in another
             // action, so here it only updates the history.
-            let is_interrupted = at == 0 && matches!(cause, Cause::Interrupted { .. });
+            let is_interrupted = cause.interrupts(at);
             if let (Err(property), false) = (verdict.unwrap_or(Err(OBSERVERS_NEVER_PANIC)), is_interrupted) {
                 breach.get_or_insert(Breach::of(property));
             }

@@ -178,16 +178,44 @@ const ANNOUNCES: Scenario = Scenario {
 };
 
 #[test]
-fn a_start_whose_outputs_a_crash_could_separate_is_a_gap() {
-    let words = ["outputs of a start", "Waiver::WholeStarts"];
+fn a_first_start_that_a_crash_could_split_is_a_gap() {
+    let words = ["outputs of a first start", "Waiver::FirstStart", "Waiver::WholeStarts"];
     assert_fails(|| assert_all_hold(ANNOUNCES, limits(0, 1)), &words);
     assert_fails(|| drop(assert_walks_hold(ANNOUNCES, limits(0, 1), 0..2, 9)), &words);
     assert_all_hold(ANNOUNCES, limits(0, 0));
     assert_all_hold(Scenario { waivers: &[Waiver::WholeStarts], ..ANNOUNCES }, limits(0, 1));
+}
+
+/// How many starts of the first node have sent their message without emitting their notice.
+fn split_starts(world: &World<Scenario>) -> usize {
+    (world.network().len() + usize::from(count_at(world, 1))).saturating_sub(world.history().len())
+}
+
+const RESTARTS: Scenario = Scenario {
+    step: |puppet, input, cx| match input {
+        Input::Start => announce(puppet, cx),
+        _ => puppet.count += 1,
+    },
+    properties: || claim(|world| split_starts(world) == 0),
+    waivers: &[Waiver::FirstStart],
+    ..SCENARIO
+};
+
+#[test]
+fn a_crash_separates_the_outputs_of_a_restart() {
     // It takes one crash to reach a later start, and another one to interrupt it.
-    let started = Scenario { waivers: &[Waiver::FirstStart], ..ANNOUNCES };
-    assert_all_hold(started.clone(), limits(0, 1));
-    assert_fails(|| assert_all_hold(started, limits(0, 2)), &words);
+    assert_all_hold(RESTARTS, limits(0, 1));
+    let words = ["VIOLATED", CLAIM, "n0 crashes during its next start, losing"];
+    assert_fails(|| assert_all_hold(RESTARTS, limits(0, 2)), &words);
+    assert_all_hold(Scenario { waivers: &[Waiver::WholeStarts], ..RESTARTS }, limits(0, 2));
+}
+
+#[test]
+fn crashes_interrupt_two_restarts_in_a_row() {
+    let twice = Scenario { properties: || claim(|world| split_starts(world) < 2), ..RESTARTS };
+    let limits = |crashes| Limits { in_flight: Some(5), ..limits(0, crashes) };
+    assert_all_hold(twice.clone(), limits(2));
+    assert_fails(|| assert_all_hold(twice, limits(3)), &["VIOLATED", CLAIM]);
 }
 
 #[test]
