@@ -5,7 +5,7 @@
 //!
 //! The actor at index `n` of an [`ActorModel`](stateright::actor::ActorModel) is the node `NodeId(n)`. The messages are the machine's
 //! own, so a machine that speaks [`RegisterMsg`](stateright::actor::register::RegisterMsg) can serve stateright's clients.
-//! Each one is encoded and decoded when it leaves, so it arrives as it would at a real node.
+//! Each one passes through [`Machine::for_peer`] and is encoded and decoded when it leaves, so it arrives as it would at a real node.
 //!
 //! # Disks and crashes
 //! Stateright saves state and sends messages in one atomic step, which would hide a bug in which a message
@@ -23,8 +23,10 @@
 //!   [`with_frozen_clock`](MachineActor::with_frozen_clock).
 //! - Other inputs can overtake a message to the node itself only while at most four such messages wait.
 //! - A crash does not cut a record of several entries, nor separate the outputs of one action.
-//! - A message has no [origin](Machine::origin), so [`Machine::admit_message`] receives `None`. It is not passed to
-//!   [`Machine::for_peer`].
+//! - A message cannot carry an [origin](Machine::origin), so a machine that has one may send only
+//!   [`without_origins`](MachineActor::without_origins).
+//! - Each peer has all capabilities, so a message may have another form for older peers only
+//!   [`without_older_peers`](MachineActor::without_older_peers).
 //! - Stateright evaluates no property outside `within_boundary`, and reports no gaps. Write a `sometimes` property for each
 //!   situation that the model is about.
 
@@ -39,7 +41,7 @@ use std::sync::Arc;
 use quorate::durable::{Image, RecoverError};
 use quorate::id::NodeId;
 use quorate::ledger::Output;
-use quorate::machine::{Input, Machine};
+use quorate::machine::{Capabilities, Input, Machine};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use stateright::actor::{Actor, ActorModelState, Id, Out, model_timeout};
@@ -90,7 +92,8 @@ type Recovery<M> = dyn Fn(NodeId, &Disk<M>) -> Result<M, RecoverError> + Send + 
 /// One node as an actor of stateright. See [the module](self).
 ///
 /// The search panics if recovery fails, if a record does not fit the disk, if a message does not decode, or if a step makes a
-/// [choice](quorate::machine::Context::choose) or reads the clock. Only a world explores choices and time.
+/// [choice](quorate::machine::Context::choose) or reads the clock. Only a world explores choices and time. It also panics if the
+/// sender of a message has an [origin](Self::without_origins), or if the message has [another form](Self::without_older_peers) for older peers.
 #[derive(Clone)]
 pub struct MachineActor<M: Explorable> {
     recover: Arc<Recovery<M>>,
@@ -99,6 +102,8 @@ pub struct MachineActor<M: Explorable> {
     is_retained: fn(&M::Notice) -> bool,
     notice_copies: usize,
     may_read_clock: bool,
+    omits_origins: bool,
+    omits_older_peers: bool,
     can_expire: fn(M::Timer) -> bool,
     transmit: fn(&M::Message) -> M::Message,
 }
@@ -148,6 +153,8 @@ impl<M: Explorable> MachineActor<M> {
             is_retained: |_| false,
             notice_copies: NOTICE_COPIES_MIN,
             may_read_clock: false,
+            omits_origins: false,
+            omits_older_peers: false,
             can_expire: |_| true,
             transmit: Clone::clone,
         }
@@ -183,6 +190,20 @@ impl<M: Explorable> MachineActor<M> {
     #[must_use]
     pub fn with_frozen_clock(self) -> Self {
         Self { may_read_clock: true, ..self }
+    }
+
+    /// Lets a machine send although it has an [origin](Machine::origin), as Raft and CRDT replicas do. [`Machine::admit_message`] then
+    /// receives `None`, so the model cannot show that the right messages are admitted. A world passes origins on.
+    #[must_use]
+    pub fn without_origins(self) -> Self {
+        Self { omits_origins: true, ..self }
+    }
+
+    /// Lets a machine send messages that [`Machine::for_peer`] changes or drops for an older peer. Only their form for a peer with all
+    /// capabilities is explored.
+    #[must_use]
+    pub fn without_older_peers(self) -> Self {
+        Self { omits_older_peers: true, ..self }
     }
 
     /// Selects the timers that ever expire, to bound the model. By default all do.
@@ -221,7 +242,7 @@ impl<M: Explorable> MachineActor<M> {
     fn release(&self, state: &mut ActorState<M>, out: &mut Out<Self>) {
         while let Some(output) = state.outputs.pop_front() {
             match output {
-                Output::Send { to, message } => out.send(actor_id(to), (self.transmit)(&message)),
+                Output::Send { to, message } => self.send(state, to, message, out),
                 Output::Loopback(message) => {
                     state.loopbacks.push_back(message);
                     if state.loopbacks.len() > LOOPBACKS_MAX {
@@ -235,6 +256,43 @@ impl<M: Explorable> MachineActor<M> {
                 Output::Load { log, from, upto } => state.read(log, from..=upto),
             }
         }
+    }
+
+    /// Puts `message` in flight, in its form for a peer of the same release. Fails the search if a real node could send more than that.
+    fn send(&self, sender: &ActorState<M>, to: NodeId, message: M::Message, out: &mut Out<Self>) {
+        assert!(
+            self.omits_origins || sender.machine.origin().is_none(),
+            "{} has an origin, which the message of an actor cannot carry to `admit_message`: check this machine in a world, or \
+             call `without_origins` if no property depends on which messages are admitted",
+            sender.id
+        );
+        let adapted = M::for_peer(message.clone(), M::CAPABILITIES);
+        assert!(
+            self.omits_older_peers || M::for_peer(message.clone(), Capabilities::NONE) == adapted,
+            "{message:?} has another form for older peers, and each actor has all capabilities: check that form through a wrapper \
+             around your machine that sends it, and call `without_older_peers`"
+        );
+        if let Some(message) = adapted {
+            out.send(actor_id(to), (self.transmit)(&message));
+        }
+    }
+
+    /// Prints what a model of actors leaves out, once for each type of machine. The user runs stateright, so we learn neither
+    /// its properties nor its verdict.
+    fn print_scope(&self) {
+        let omissions = [
+            (true, "the passing of time, and a crash within a record or between the outputs of one action"),
+            (self.omits_origins, "the origins of messages"),
+            (self.omits_older_peers, "the forms of messages for older peers"),
+            (true, "whatever `within_boundary` and `with_timers` exclude"),
+        ];
+        let mut summary = ScopeSummary::default();
+        for (_, omission) in omissions.into_iter().filter(|(applies, _)| *applies) {
+            summary.note(format!("NOT JUDGED: {omission}"));
+        }
+        summary.print_once("a `MachineActor`", type_name::<M>(), &|| {
+            "stateright checks the properties of its model".to_owned()
+        });
     }
 
     /// Makes `next` the state of the actor, and updates its storage and its possible actions.
@@ -269,7 +327,7 @@ impl<M: Explorable> Actor for MachineActor<M> {
         let storage = match stored {
             Some(stored) => stored.restarted(),
             None => {
-                print_scope(type_name::<M>());
+                self.print_scope();
                 Storage::new(self.first_disk.clone())
             }
         };
@@ -344,18 +402,6 @@ impl<M: Explorable> Debug for MachineActor<M> {
 pub fn crashes<M: Explorable, A: Actor<Storage = Arc<Storage<M>>>, H>(state: &ActorModelState<A, H>) -> u64 {
     let actors = state.actor_storages.iter().zip(&state.crashed);
     actors.filter_map(|(storage, is_down)| Some(storage.as_ref()?.starts() - 1 + u64::from(*is_down))).sum()
-}
-
-/// Prints what a model of actors leaves out, once for each `machine`. The user runs stateright, so we learn neither
-/// its properties nor its verdict.
-fn print_scope(machine: &'static str) {
-    let mut summary = ScopeSummary::default();
-    summary
-        .note("NOT JUDGED: the passing of time, origins of messages, and a crash within a record".to_owned());
-    summary.note("NOT JUDGED: whatever `within_boundary` and `with_timers` exclude".to_owned());
-    summary.print_once("a `MachineActor`", machine, &|| {
-        "stateright checks the properties of its model".to_owned()
-    });
 }
 
 /// `message` as its receiver decodes it. Fails the search if it does not decode.

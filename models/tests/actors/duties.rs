@@ -1,6 +1,6 @@
 //! An actor performs the duties of an event loop, and a crash can separate them.
 
-use quorate::machine::Origin;
+use quorate::machine::{Capabilities, Origin};
 use quorate_check::actor::{MachineActor, crashes};
 use quorate_check::prelude::*;
 use quorate_check::stateright::actor::{ActorModel, ActorModelState, Network};
@@ -118,4 +118,76 @@ fn an_actor_crashes_between_its_sync_and_its_send() {
 #[should_panic(expected = "calls `cx.choose`")]
 fn an_actor_refuses_a_machine_that_chooses() {
     model(2).init_states();
+}
+
+/// The message that `Envoy` cannot send to an older peer.
+const NOVEL: u8 = 1;
+/// The message that `Envoy` replaces with `ENTRY` for every peer.
+const DRAFT: u8 = 2;
+
+/// Sends one message to node 1 when it starts.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Envoy {
+    message: u8,
+    origin: Option<Origin>,
+}
+
+impl Machine for Envoy {
+    type Config = ();
+    type Message = u8;
+    type Timer = Never;
+    type Request = Never;
+    type Cell = Never;
+    type Entry = Never;
+    type Notice = Never;
+
+    const CAPABILITIES: Capabilities = Capabilities::bit(32);
+
+    fn for_peer(message: u8, peer: Capabilities) -> Option<u8> {
+        match message {
+            DRAFT => Some(ENTRY),
+            NOVEL if peer == Capabilities::NONE => None,
+            _ => Some(message),
+        }
+    }
+
+    fn origin(&self) -> Option<Origin> {
+        self.origin
+    }
+
+    fn step(&mut self, _: InputOf<Self>, cx: &mut impl Context<Self>) {
+        cx.send(NodeId(1), self.message);
+    }
+}
+
+fn envoy(message: u8, origin: Option<Origin>) -> MachineActor<Envoy> {
+    MachineActor::new(move |_, _| Ok(Envoy { message, origin }))
+}
+
+fn first_messages(actor: MachineActor<Envoy>) -> Vec<u8> {
+    let states = ActorModel::new((), ()).actor(actor).init_states();
+    states[0].network.iter_all().map(|envelope| *envelope.msg).collect()
+}
+
+#[test]
+fn an_actor_adapts_a_message_to_its_peer() {
+    assert_eq!(first_messages(envoy(DRAFT, None)), [ENTRY]);
+}
+
+#[test]
+#[should_panic(expected = "call `without_older_peers`")]
+fn an_actor_refuses_a_message_with_an_older_form() {
+    first_messages(envoy(NOVEL, None));
+}
+
+#[test]
+#[should_panic(expected = "call `without_origins`")]
+fn an_actor_refuses_a_sender_with_an_origin() {
+    first_messages(envoy(ENTRY, Some(Origin::new(1, None))));
+}
+
+#[test]
+fn an_actor_may_leave_out_origins_and_older_peers() {
+    let actor = envoy(NOVEL, Some(Origin::new(1, None))).without_origins().without_older_peers();
+    assert_eq!(first_messages(actor), [NOVEL]);
 }
