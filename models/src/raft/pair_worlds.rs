@@ -7,10 +7,10 @@ use quorate::id::NodeId;
 use quorate::raft::MemberChange;
 
 use super::Call::{self, Change, Propose, Read, Transfer};
-use super::RaftSpec;
 use super::members::{add, promote, remove};
 use super::read_worlds::{leased, led};
 use super::worlds::limits;
+use super::{Expect, RaftSpec};
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::world::Limits;
 
@@ -31,6 +31,11 @@ pub(super) fn add_to(protocol: Protocol) -> Protocol {
         .world("promotion", "a new leader during a promotion, and any minority lost", promotion)
         .world("slow-disk", "reads that outlast the disk timeout", slow_disk)
         .world("late-chunks", "a chunk read from disk while later snapshots reuse its log", late_chunks)
+        .world(
+            "overtaken-load",
+            "a snapshot that arrives while its receiver reads entries back",
+            overtaken_load,
+        )
 }
 
 fn under_lease(nodes: u64, script: &[&[Call]]) -> RaftSpec {
@@ -120,6 +125,24 @@ fn members_snapshot(level: Level) -> (RaftSpec, Limits) {
 fn late_chunks(level: Level) -> (RaftSpec, Limits) {
     let spec = joining(led(1, &[0], &[SAVE, &[Change(vec![add(1)])], SAVE, &[Propose], SAVE]));
     (RaftSpec { has_probes: true, ..spec }, limits(by_level(level, 1, 1, 2), by_level(level, 0, 0, 1), 0, 6))
+}
+
+/// Node 2 learns from node 0 that its first entry is committed, and starts to read that entry from disk for its
+/// application. Node 1 then leads, and sends it a snapshot that replaces the entry. The late result of the read
+/// must not be delivered.
+fn overtaken_load(level: Level) -> (RaftSpec, Limits) {
+    let spec = RaftSpec {
+        initial_snapshots: vec![1, 3, 0],
+        cut_links: vec![(0, 1), (1, 0)],
+        has_probes: false,
+        expect: Expect { reelects: true, ..Expect::default() },
+        ..RaftSpec::new(3, 3)
+    }
+    .without_heartbeats()
+    .with_initial_disks(&[(1, &[1, 1, 1]), (2, &[1, 1, 1]), (1, &[1, 1])])
+    .with_candidates(&[(2, 0), (3, 1)])
+    .configured(|config| (config.max_cached_entries, config.trailing_entries) = (1, 0));
+    (spec, limits(2, by_level(level, 0, 1, 1), 0, 0))
 }
 
 /// Checks that a leader can still be elected if a learner's promotion is interrupted. The search begins when
