@@ -26,9 +26,6 @@ use quorate_check::check::{Check, Level, Progress, Protocol, Report, RunOptions}
 
 use breaker::worlds::uncrashed;
 
-/// The number of worlds that `cargo verify` explores. `tests/first.rs` compares it, and the names below, with the registry.
-const QUICK_WORLDS: usize = 407;
-
 fn main() {
     println!("Stateright explores every state of these worlds, which run the shipped machines.\n");
     let worlds = protocols().into_iter().flat_map(|protocol| protocol.checks);
@@ -39,12 +36,13 @@ fn main() {
     );
     println!("These worlds let equal messages in flight merge into one.");
     println!(
-        "These were {} of {QUICK_WORLDS} worlds. `cargo verify` explores all, and also checks liveness.",
+        "These were {} small worlds. `cargo verify` explores all, and also checks liveness.",
         reports.len()
     );
 }
 
 /// Unoptimised, each further spec takes about 5 s to build, and 2,000 states take 1 s to explore.
+/// `tests/first.rs` compares these names with the registry.
 fn protocols() -> [Protocol; 5] {
     let protocol = |name| Protocol::new(name, "see `cargo verify list`");
     [

@@ -17,12 +17,6 @@ fn calls<'a>(text: &'a str, function: &'a str) -> impl Iterator<Item = (&'a str,
 }
 
 #[test]
-fn the_number_of_all_worlds_is_that_of_the_registry() {
-    let line = format!("const QUICK_WORLDS: usize = {};", quick_worlds().len());
-    assert!(SOURCE.contains(&line), "write this into models/src/first.rs: {line}");
-}
-
-#[test]
 fn the_first_worlds_are_quick_worlds_of_five_protocols() {
     let quick = quick_worlds();
     let mut protocols = Vec::new();
