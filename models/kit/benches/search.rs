@@ -1,7 +1,8 @@
 //! The built-in search beside a plain model of stateright, on one thread.
 //!
 //! Both explore Safra's termination detection (Dijkstra, EWD998) on a network that delivers every message, and must find the same
-//! number of states. They share the protocol, so the ratio compares only the checkers.
+//! number of states. They share the protocol, so the ratio compares only the checkers. The times are CPU times on Linux, and
+//! wall-clock times elsewhere.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a benchmark reads the clock")]
 
 use std::borrow::Cow;
@@ -214,11 +215,21 @@ fn by_quorate() -> u64 {
     report.unique
 }
 
+/// The CPU time of this process, if the operating system reports it as Linux does.
+fn cpu_seconds() -> Option<f64> {
+    let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
+    // User and system time are the 12th and 13th field after the name of the process, in hundredths of a second.
+    let ticks = stat.rsplit_once(')')?.1.split_whitespace().skip(11).take(2);
+    ticks.map(|ticks| Some(ticks.parse::<f64>().ok()? / 100.0)).sum()
+}
+
 /// Runs `search`, lowers `best_seconds` if it was faster, and returns its number of states.
 fn timed(search: fn() -> u64, best_seconds: &mut f64) -> u64 {
     let began = Instant::now();
+    let seconds = || cpu_seconds().unwrap_or_else(|| began.elapsed().as_secs_f64());
+    let before = seconds();
     let states = search();
-    *best_seconds = best_seconds.min(began.elapsed().as_secs_f64());
+    *best_seconds = best_seconds.min(seconds() - before);
     states
 }
 
