@@ -143,8 +143,8 @@ impl<S: Syncable> SyncedCrdt<S> {
     /// state, and make only the missing changes again: there may be none. Until it is taken, such a state stays in the store,
     /// across restarts. If the node crashes just after this call, it may offer the state once more.
     ///
-    /// The store holds up to 32 such states. A replica that would need another one stops exchanging changes, and prints a
-    /// warning, until you take one.
+    /// The store holds up to 32 such states. A replica that would need another one stops exchanging changes until you take
+    /// one. It is not [ready](RunningNode::is_ready) until it has caught up, and its [health](Self::health) says why.
     #[must_use]
     pub fn take_lost(&self) -> Option<Crdt<S>> {
         let (number, state) = lock(&self.0.hub.lost).pop_front()?;
@@ -185,7 +185,9 @@ impl<S: Syncable> SyncedCrdt<S> {
     /// Whether the node runs, and which peers it reaches.
     #[must_use]
     pub fn health(&self) -> NodeHealth {
-        self.0.handle.health()
+        let mut health = self.0.handle.health();
+        health.unready_cause = self.0.hub.stall();
+        health
     }
 
     /// The node's counters since its start.

@@ -8,7 +8,8 @@
 //!
 //! A *misfit* is a known field whose bytes do not decode, because they were written with another type. A
 //! format may discard the reason of an error, and with it the name of the field. So a record keeps a misfit
-//! among its unknown fields, and the enclosing state or delta reports it (see `serial.rs`).
+//! among its unknown fields, and the enclosing state or delta reports it (see `serial.rs`). A record that is
+//! decoded without a state or a delta fails instead (see `serial/lenient.rs`).
 
 mod coding;
 mod opaque;
@@ -23,10 +24,12 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 
 use super::kernel::Part;
 use super::packing::Form;
-use super::shape::{DOCUMENT, Misfit, is_walk};
+use super::serial::is_lenient;
+use super::shape::{DOCUMENT, Misfit, is_walk, misfit};
 use super::store::Derived;
 use super::{Change, Collector, DotStore, Join, Keys, Plain, Refusal};
 use crate::clock::{CausalContext, Dot};
+use crate::durable::RecoverError;
 pub use coding::{Coded, Reader, Writer};
 use coding::{Coding, Tag};
 use opaque::Unknown;
@@ -276,7 +279,13 @@ impl<T: Fields> Serialize for Document<T> {
 impl<'de, T: Fields> Deserialize<'de> for Document<T> {
     fn deserialize<Source: Deserializer<'de>>(source: Source) -> Result<Self, Source::Error> {
         let (plain, form) = runs::unpack(Vec::deserialize(source)?).map_err(de::Error::custom)?;
-        Ok(Self { form: Derived(form), ..coding::decode(&plain).map_err(de::Error::custom)? })
+        let document = Self { form: Derived(form), ..coding::decode(&plain).map_err(de::Error::custom)? };
+        if !is_lenient::<Source>()
+            && let Some(field) = misfit(&document)
+        {
+            return Err(de::Error::custom(RecoverError::ChangedType(field)));
+        }
+        Ok(document)
     }
 }
 

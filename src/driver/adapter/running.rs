@@ -26,6 +26,7 @@ use crate::driver::runtime::metrics::Metrics;
 /// | serves | yes | yes |
 /// | lacks its leader or its quorum, or catches up | yes | no |
 /// | receives its leader's heartbeats, but cannot connect to it | yes | no, after four times the longest election timeout |
+/// | is a CRDT replica that cannot catch up until you call `take_lost` | yes | no |
 /// | is in a clean stop | yes | no |
 /// | has a disk that hangs | for a minute | no, after a few seconds |
 /// | has stopped, or has failed | no | no |

@@ -2,7 +2,7 @@
 //! caller, or to the subscribers.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::mem::replace;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use super::subscription::{Feed, Subscriber, Subscription};
@@ -15,6 +15,9 @@ use crate::driver::event_loop::stepper::Application;
 use crate::driver::runtime::{Callers, lock, print_problem};
 use crate::id::{NodeId, RequestId};
 
+const STALL: &str = "this replica is falling behind, because it has no room for another lost state: \
+    call `SyncedCrdt::take_lost`, and let it catch up with its peers";
+
 /// What the event loop shares with the handles.
 pub(super) struct Hub<S> {
     /// The state that readers see, which contains only durable changes. To avoid deadlock, lock it before
@@ -24,6 +27,8 @@ pub(super) struct Hub<S> {
     subscribers: Mutex<Option<Vec<Subscriber<S>>>>,
     /// The states for `take_lost`, with their numbers. The machine limits how many there are.
     pub(super) lost: Mutex<VecDeque<(u64, Crdt<S>)>>,
+    /// Whether the machine has reported `Notice::Stalled`, and has not adopted a pruning since.
+    is_stalled: AtomicBool,
     pub(super) members: Mutex<BTreeSet<NodeId>>,
     pub(super) callers: Requests,
 }
@@ -34,6 +39,7 @@ impl<S: Syncable> Hub<S> {
             copy: RwLock::new(machine.state().clone()),
             subscribers: Mutex::new(Some(Vec::new())),
             lost: Mutex::new(machine.lost().map(|(number, state)| (number, state.clone())).collect()),
+            is_stalled: AtomicBool::new(false),
             members: Mutex::new(machine.members().collect()),
             callers: Requests(Mutex::new(Callers::new(max_callers))),
         }
@@ -41,6 +47,11 @@ impl<S: Syncable> Hub<S> {
 
     pub(super) fn read<R>(&self, read: impl FnOnce(&Crdt<S>) -> R) -> R {
         read(&self.copy.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// The cause and the remedy, if the replica is stalled.
+    pub(super) fn stall(&self) -> Option<&'static str> {
+        self.is_stalled.load(Relaxed).then_some(STALL)
     }
 
     /// Adds a subscriber. `keys` computes which keys some changes would affect in a state, or returns `None`
@@ -126,8 +137,6 @@ pub(super) struct Router<S: Syncable> {
     /// The greatest number of such a state that the hub has had. Those from before the start are in the hub
     /// from the beginning, and may have been taken by the time that their notices arrive.
     last_lost: u64,
-    /// Whether we have warned of `Notice::Stalled` since the machine last kept a lost state.
-    is_stalled: bool,
     /// The peers whose rejected messages we have already warned about, so that we warn only once for each.
     rejected: BTreeSet<NodeId>,
     /// Likewise for the peers that we have reported as running in two processes.
@@ -140,7 +149,7 @@ impl<S: Syncable> Router<S> {
     pub(super) fn new(hub: Arc<Hub<S>>) -> Self {
         let last_lost = lock(&hub.lost).back().map_or(0, |(number, _)| *number);
         let (rejected, duplicates, mistyped) = Default::default();
-        Self { hub, outdated: None, last_lost, is_stalled: false, rejected, duplicates, mistyped }
+        Self { hub, outdated: None, last_lost, rejected, duplicates, mistyped }
     }
 
     fn report_loss(&mut self) {
@@ -158,6 +167,9 @@ impl<S: Syncable> Application<AntiEntropy<S>> for Router<S> {
             Notice::Restored { .. } => {}
             Notice::Joined { changes } => {
                 self.hub.join(&changes);
+                if matches!(changes, Changes::State(_)) {
+                    self.hub.is_stalled.store(false, Relaxed);
+                }
                 self.report_loss();
             }
             Notice::Changed { id } => self.hub.callers.answer(id, Ok(())),
@@ -169,14 +181,11 @@ impl<S: Syncable> Application<AntiEntropy<S>> for Router<S> {
                 if number > self.last_lost {
                     self.last_lost = number;
                     self.outdated = Some((number, state));
-                    self.is_stalled = false;
                 }
             }
             Notice::Stalled => {
-                if !replace(&mut self.is_stalled, true) {
-                    warn(
-                        "this replica is falling behind, because it has no room for another lost state: call `SyncedCrdt::take_lost`",
-                    );
+                if !self.hub.is_stalled.swap(true, Relaxed) {
+                    warn(STALL);
                 }
             }
             Notice::ChangedType { from, field } => {
