@@ -66,7 +66,7 @@
 //! the `Overdue` and `InDoubt` reminders.
 //!
 //! # The notices of a participant
-//! [`docs/embed/event-loop.md`] lists the duties of an application, and has a program that follows them.
+//! [`docs/embed/event-loop.md`] lists the duties of an application, and links a program that follows them.
 //!
 //! | [notice](participant::Notice) | meaning | [answer](participant::Request) |
 //! |---|---|---|

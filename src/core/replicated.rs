@@ -10,7 +10,7 @@
 //! # Start here
 //! Implement [`StateMachine`], and read [`Error`] to learn when a write may be repeated. With `driver::service`, that is all that you
 //! need from this module. In an event loop of your own, run a [`Replica`] with a [`Config`]: pass it each [`Request`], and answer your
-//! clients from its [`Notice`]s. The section "A replicated service" of [`docs/embed/event-loop.md`] lists the
+//! clients from its [`Notice`]s. The section "Your duties" of [`docs/embed/event-loop.md`] lists the
 //! duties of such a loop.
 //!
 //! | further items | purpose |
@@ -100,7 +100,7 @@
 //! - Until a write is slow, all writes are sent immediately. So a sudden batch with 40 s of work blocks the
 //!   log for 40 s, even for renewals. [`max_pending_requests`](Config::max_pending_requests) and
 //!   [`max_pending_bytes`](Config::max_pending_bytes) bound such a batch.
-//! - A node cannot tell high latency from a long queue. If even a single write takes a third of the timeout,
+//! - A node cannot tell high latency from a long queue. If even a single write counts as slow,
 //!   as with fsyncs of 1 s, some writes fail while the load rises. Raise the timeout to three times the
 //!   duration of a write.
 //! - Each replica may always have 16 writes in flight, or one of 16 KiB or more. If these minimums of all
@@ -113,7 +113,7 @@
 //!   [`max_responses`](SessionLimits::max_responses) writes per timeout, and rejects the others.
 //! - A majority sets the pace. A follower that is far behind catches up only after the overload, and its own
 //!   requests time out until then.
-//! - Reads are not limited, and a node of a release before 0.1.3 follows neither rule.
+//! - Reads are not limited.
 //!
 //! # Sessions
 //! A client [opens a session](Request::OpenSession) and gives each command a [number](CommandNumber). The replicas retain
@@ -163,6 +163,9 @@
 //! until it has room again. Deleting data helps that node too: the leader saves snapshots early, and sends
 //! them in place of the log. The pause between two such snapshots grows to 32 `clock_interval`s, or to one
 //! interval per 8 MiB of state if that is longer.
+//!
+//! A leader that is short of space does not delay its next snapshot for a follower that is receiving one. The
+//! transfer then restarts, so a follower behind a slow link may not catch up until the leader has more space.
 //!
 //! # Damage
 //! After [`Request::Damaged`], a replica saves a snapshot from its memory, which replaces the damaged chunks or entries. It

@@ -23,6 +23,9 @@ pub trait Retryable {
     /// Whether the same request may succeed later, or at another node. That does not make a repetition safe.
     ///
     /// An error that lasts until an operator acts, such as a full disk, is not transient. It may still concern only one node.
+    /// So after `DiskFull` or `DamagedPage`, a client that can choose its node may try each other node once.
+    /// Wait a few seconds first, because the other nodes may also reject the request until the cluster has
+    /// adapted to a full disk.
     ///
     /// The errors of a stopped node are transient, although its handle never recovers. So limit the attempts.
     fn is_transient(&self) -> bool;

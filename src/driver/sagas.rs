@@ -300,7 +300,7 @@ impl Sagas {
     /// A wake carries no value: first store what the step waits for, and then wake it. If the function is running and answers "not yet",
     /// it is called again at once. In any other state, such as the backoff after an error, a wake succeeds and changes nothing.
     ///
-    /// A wake that fails only delays the step until the end of its pause. A leader of a release before 0.1.3 refuses every wake.
+    /// A wake that fails only delays the step until the end of its pause.
     pub fn wake(&self, key: &str, step: &str) -> Reply<Report> {
         self.ask(false, |id| Command::wake(id, key.into(), step))
     }

@@ -18,9 +18,30 @@ use super::types::replica_of;
 /// invariants. Each delta is encoded and decoded on its way, so a value that does not read back is found too. Wall clocks agree, and
 /// advance after every second change: some writes tie, and others do not.
 ///
-/// [`docs/check/checking.md`] has an example.
+/// ```no_run
+/// use quorate::crdt::{AddWinsSet, Document, Fields, LwwRegister, SetOp};
+/// use quorate_models::crdt::CrdtCheck;
 ///
-/// [`docs/check/checking.md`]: ../../quorate/manual/checking/index.html#a-crdt-record
+/// #[derive(Clone, Debug, Default, PartialEq, Fields)]
+/// struct Card {
+///     title: LwwRegister<String>,
+///     owners: AddWinsSet<u8>,
+/// }
+///
+/// fn an_owned_card_has_a_title() {
+///     CrdtCheck::<Document<Card>>::new([CardOp::Title("Paint".into()), CardOp::Owners(SetOp::Remove(1))])
+///         .change([CardOp::Title("Mine".into()), CardOp::Owners(SetOp::Add(1))])
+///         .always("an owned card has a title", |card| !card.owners.contains(&1) || card.title.value().is_some())
+///         .assert_holds();
+/// }
+/// # fn main() {}
+/// ```
+///
+/// Most failures are invariants that concurrent changes break. Suppose a change removes one owner and adds
+/// another. "At most one owner" then holds on a single replica, and the check shows two replicas that
+/// concurrently add different owners.
+///
+/// For a type that is not built from quorate's CRDTs, implement [`quorate_check::crdt::Replicated`].
 #[must_use = "call `assert_holds`"]
 pub struct CrdtCheck<S: DotStore> {
     subject: UserType<S>,

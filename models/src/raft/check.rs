@@ -24,9 +24,19 @@ use crate::user_search::UserSearch;
 /// A timer may expire at any time, so the check does not judge the lengths of timeouts. It explores no heartbeats, reads, leases,
 /// snapshots or changes of members. Traces name the voters `n0`, `n1` and so on, in the order of their ids.
 ///
-/// [`docs/check/checking.md`] has an example.
+/// ```no_run
+/// use quorate::id::{ClusterId, NodeId};
+/// use quorate::raft::Config;
+/// use quorate_models::raft::ConfigCheck;
 ///
-/// [`docs/check/checking.md`]: ../../quorate/manual/checking/index.html#a-configuration-of-raft
+/// let mut config = Config::new(ClusterId(7), [1, 2, 3].map(NodeId));
+/// config.max_inflight_messages = 1;
+/// ConfigCheck::new(config).assert_holds();
+/// ```
+///
+/// [`with_application`](Self::with_application) adds your own commands and properties. For a property about
+/// more than two commands, raise [`max_commands`](Self::max_commands), or define a world of your own, as
+/// `models/examples/bank.rs` does.
 #[derive(Clone, Debug)]
 #[must_use = "call `assert_holds`"]
 pub struct ConfigCheck<A = NoApplication> {

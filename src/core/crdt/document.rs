@@ -97,6 +97,9 @@ pub trait Fields: Clone + Default + PartialEq + 'static {
 /// A replica treats a wrapped value with a field that it lacks like an unknown variant. The wrapper also serves types that
 /// postcard cannot read, such as `serde_json::Value`.
 ///
+/// The check of the types that detects such a change does not grow with the data, unless a type is recursive.
+/// It takes 22 bytes for a set of integers, and 59 for a map of records with two fields.
+///
 /// # Unknown values
 /// A replica can overwrite a register with an unknown value, or remove the whole record. Its list indices count only the items
 /// that it sees. But its `Push` appends behind the unknown items too, in time linear in their number, so a log retains its order.

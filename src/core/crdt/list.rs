@@ -82,6 +82,10 @@ pub struct ItemId(pub(super) Dot);
 /// Another replica may be inserting beside the position that directly follows an item. So a collection only *seals* such positions,
 /// and a later one removes them. At rest, collect until the delta is empty: at most three collections change the list.
 ///
+/// A replica that was retired, or restored from a backup, may insert beside a position that the others have
+/// already collected. Its items can then appear at the end of the list. Only the driver and
+/// [anti-entropy](super::sync#members) move those items back to where they were inserted.
+///
 /// An item depends on the neighbour beside which it was placed, and on all that this one depends on. So in a queue, the last item
 /// depends on every earlier position. A compaction shortens such chains, and a collection mostly does not.
 ///
@@ -135,6 +139,7 @@ pub struct ItemId(pub(super) Dot);
 /// | garbage under load | it keeps growing until every member has replied to a collection. A member that only reads is asked once per `sync_interval` |
 /// | garbage at rest | what arose since the last collection, and chains of up to 16 positions on which an item depends |
 /// | changes remembered for short patches | about 400; fewer if they remove many items. `save` retains only so many that its output grows by at most 1/32 |
+/// | memory to remove a long text in one change | briefly about 200 bytes for each character, and twice that under the driver, so remove a very long text in several changes |
 /// | time of `follow` | linear in the runs, and in the items between the first and the last change |
 /// | time of `patch`, `save` and a collection | linear in the state |
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -81,6 +81,7 @@
 //! A replica collects and prunes only once each member has sent it a digest directly. So replicas that meet only at a server never prune,
 //! and only that server can collect, if it has the lowest id.
 //! A node prunes only in a run in which every member has confirmed one of its changes. So a job that changes just before it stops never prunes.
+//! Let it run a few seconds longer.
 //!
 //! Apart from what the table lists, the size of a state depends on its data and on the number of nodes, and not on how often they have started.
 //! A state from before a pruning cannot be [merged](Crdt::merge) with one from after it.

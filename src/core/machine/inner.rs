@@ -8,7 +8,12 @@ use crate::time::Time;
 ///
 /// It forwards the clock and the choices. It also tells the inner machine whether it may generate random ids,
 /// which a model check forbids; a hand-written [`Context`] would not forward that. If the inner machine has
-/// peers, also call [`with_encoding`](Self::with_encoding). The guide to checking wraps Raft in this way.
+/// peers, also call [`with_encoding`](Self::with_encoding). `models/tests/user_checks/wrapped_raft.rs`
+/// wraps Raft in this way.
+///
+/// The outer [`Machine`] must also forward `origin`, `admit_message`, `is_urgent`, `member_address`,
+/// `configured_node`, `seed_config` and `fit_to_messages` to the inner one. An event loop needs these
+/// methods, but a model check cannot tell that they are missing.
 #[allow(missing_debug_implementations, reason = "it contains a closure")]
 pub struct InnerContext<'a, Outer: Machine, Cx, F, M> {
     cx: &'a mut Cx,

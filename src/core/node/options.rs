@@ -27,6 +27,20 @@ use crate::wire::frame::packet::{FRAGMENT_OVERHEAD, PACKET_OVERHEAD};
 /// Short messages narrow Raft's window, `max_inflight_bytes`, to 50 kB for each round trip. At 80 ms, a follower then keeps up with
 /// about 600 kB a second. For more, raise that limit, and the queues and socket buffers with it.
 ///
+/// # Datagrams
+/// A queue of 64 packets for each peer holds a burst such as eight snapshot chunks. On a high-latency link,
+/// allow 512, because Raft has up to 256 appends in flight, and a follower catches up slowly if the queue
+/// drops most of them.
+///
+/// Datagrams have no flow control, so a burst of several hundred writes at a follower can overflow the
+/// leader's socket buffer every time, and some writes then fail with `Unknown`. Pace your datagrams, or limit
+/// the writes in flight at a follower. On a low-bandwidth link, reordering wastes bandwidth, because Raft
+/// retransmits the appends after one that arrives out of order.
+///
+/// If you raise `max_fragmented_bytes`, enlarge your sockets' receive buffers too, because the loss of one
+/// fragment loses the message. Raft's notice `LongMessagesLost` means that a peer receives heartbeats but no
+/// long packets. Repair the MTU of that path, or use shorter packets with fragments.
+///
 /// # A small device
 ///
 /// By default, a replica retains up to 64 MiB of its log in memory. With a state of a few bytes and small commands, four settings hold its

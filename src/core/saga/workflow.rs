@@ -27,7 +27,7 @@
 //! - **After a disaster recovery, no saga runs until an operator releases it**: see [`Status::Held`].
 //!
 //! # Notices
-//! [`docs/embed/event-loop.md`] lists the duties of an application, and has a program that follows them. The
+//! [`docs/embed/event-loop.md`] lists the duties of an application, and links a program that follows them. The
 //! engine has no wall clock, so each [`Request`] carries the time.
 //!
 //! | [notice](Notice) | meaning | answer |

@@ -24,6 +24,10 @@ const MIDDLE_BYTES_MAX: usize = 4 << 10;
 /// destination then converts the values with your `set_version`, a few at a time. So convert each value by itself, and keep its key.
 ///
 /// A key that falls due during its move expires once: at the source, or else at the destination after the move.
+///
+/// Both rules need level 2 in all groups. Below it, the destination does not convert old values, and an expiry
+/// that changes several keys can take effect twice. So until then, keep your `VERSION`, and keep balancing off
+/// if you have such expiries.
 pub trait Keyed: StateMachine {
     /// Everything that belongs to one key. It moves in the machine's [`ENCODING`](StateMachine::ENCODING).
     type Value: Data;

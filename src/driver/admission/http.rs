@@ -120,6 +120,7 @@ fn requested_pause(headers: &HeaderMap) -> Option<Duration> {
 /// The rules of an HTTP client whose bodies can be cloned, with [`classify`] and [`classify_error`].
 ///
 /// After a 503, only an idempotent request is repeated. It waits for the [`Retry-After`](CallRules::outage_pause).
+/// If such responses open the breaker, `Retry-After` also caps how long it stays open, unless the value is zero.
 ///
 /// With the feature `routing`, pass them to the `BalanceService` below the policy too. Then a retry goes to another endpoint, and
 /// a response such as 500 counts against its endpoint.

@@ -92,6 +92,10 @@ pub trait CallRules<Request, Response, Error> {
 impl<Request, Response, Error> CallRules<Request, Response, Error> for () {}
 
 /// A `tower::Layer` that makes each request a [`SharedPolicy::call`]. All its services share the policy.
+///
+/// Prefer the policy's bulkhead and quota to limits of tower inside this layer, because the policy cannot shed
+/// a request that waits there. A `Buffer` belongs outside the layer, or its queue counts as the time of the
+/// service.
 #[derive(Clone, Debug)]
 pub struct PolicyLayer<R = ()> {
     policy: SharedPolicy,

@@ -133,6 +133,7 @@ impl SharedPolicy {
     ///
     /// Each overloaded result, such as HTTP 429, counts as overload here. So users with quotas of their own need a policy each.
     /// A permanent error, such as HTTP 404, neither raises nor lowers the limit, however long it takes.
+    /// So if nearly all answers are 404, the limit hardly grows, and you should set a higher adaptive `min`.
     ///
     /// **A mix of fast and slow calls can mislead that limit.** Suppose 20 to 40 % of the successes take three or more times as long as the others, as the
     /// misses of a cache do. A run of slow calls then looks like a queue, and for a while the limit falls below what an idle service could take. If the slow calls also

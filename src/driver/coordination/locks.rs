@@ -17,6 +17,17 @@ impl KeyspaceNode {
     /// A hand-over wakes one waiter. An old key below `NAME/` that gains a lease counts as the oldest contender, so observers take it
     /// for the leader.
     ///
+    /// **Limit the number of waiters for a busy lock.** If callers with a [timeout](Acquire::timeout) arrive
+    /// faster than the lock can serve them, the queue grows until each waiter gives up just as its turn comes,
+    /// and the lock is hardly ever held. Let only as many callers wait as the lock serves well within that
+    /// timeout, and reject the others immediately. Each waiter also reads all keys that are ahead of it, so the
+    /// time and memory to pass a lock or a semaphore through its queue grow with the square of its length.
+    /// Hundreds of waiters are cheap, but thousands keep a replica busy for seconds.
+    ///
+    /// Renewals share the log with all other writes, so under overload a renewal can take a few seconds. Each
+    /// node [holds back its large puts](Self::with_retry_timeout), but only for a limited time. A longer burst
+    /// can still cost locks, so in a large import, wait for earlier puts before you begin more.
+    ///
     /// ```no_run
     /// # async fn run(node: quorate::driver::coordination::KeyspaceNode) -> Result<(), Box<dyn std::error::Error>> {
     /// let guard = node.lock("reports").await?;

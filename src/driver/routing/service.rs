@@ -123,7 +123,21 @@ impl Error for Unsent {}
 /// succeed. So 13 servers that break together can open a default breaker, however many others work.
 /// This is likeliest with `round_robin` and `least_connections`, because the default strategy avoids a server after its first failure.
 ///
+/// So in a large fleet, set the breaker's `window` and `min_calls` to about 20 times the number of servers
+/// that can fail together.
+///
 /// The breaker ignores a call that has found no endpoint, so the service is in use as soon as discovery finds one.
+///
+/// # Rolling restarts
+/// A retry that has tried all healthy endpoints goes to an ejected one, unless that endpoint's last call hung.
+/// A success there ends the ejection. So you can restart two servers in turn, even if the first is still
+/// ejected when the second stops. A call needs one retry for each server that is down but not ejected. With
+/// the default of two retries, restart at most two servers at a time, or use health checks.
+///
+/// Calls that are not retried, such as POSTs after a 503, need health checks too. An ejection ends when the
+/// checks see the endpoint go down and come up again, so check often enough that three checks fail during a
+/// restart. A server that the checks have marked down receives no retries until it has passed two checks, so
+/// wait for that before you stop the next one. A quick rolling restart can also open the breaker.
 ///
 /// # A policy for each endpoint
 /// An endpoint may have a policy of its own, for example for its quota. Pass `HttpRules` to that policy too. It then reports a

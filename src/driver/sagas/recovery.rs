@@ -29,8 +29,7 @@ impl Setup {
     /// [`start`](Self::start) the node, and add [joining](Self::joining) nodes.
     ///
     /// The store founds a **new cluster**, so this setup must be [replicated](Self::replicated) with another
-    /// cluster id, and name no node but itself. Stop all old nodes first. Releases before 0.1.4 can neither
-    /// start the store nor join its cluster.
+    /// cluster id, and name no node but itself. Stop all old nodes first.
     ///
     /// The survivor may lack acknowledged writes, and may have writes that never committed. So every open saga
     /// is [held](super::Status::Held), and so is every new one until [`Sagas::lift_hold`]. Record what the

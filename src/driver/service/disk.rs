@@ -95,7 +95,8 @@ impl<D: DiskStateMachine> DiskService<D> {
     }
 
     /// As [`Service::write_once`]. A node that has restarted since the command ran may answer a retry with
-    /// [`ResponseNotRetained`](Cause::ResponseNotRetained).
+    /// [`ResponseNotRetained`](Cause::ResponseNotRetained). So may a node that has received the command's effect
+    /// in a copy of the leader's database, or that cannot decode the response.
     pub fn write_once(&self, number: CommandNumber, command: D::Command) -> Reply<D::Response> {
         self.submit(&command, Some(number))
     }

@@ -106,8 +106,8 @@ impl<D> Waiters<D> {
         handle.shutdown();
     }
 
-    /// Replaces the ticket that delays a graceful shutdown. Dropping the last ticket stops the node, so the
-    /// old one is dropped after the lock is released.
+    /// Replaces the ticket that delays a graceful shutdown. Once a stop has begun, dropping the last ticket
+    /// stops the node, so the old ticket is dropped after the lock is released.
     pub(super) fn delay_stop(&self, ticket: Option<Ticket>) {
         let earlier = core::mem::replace(&mut lock(&self.state).stop_delay, ticket);
         drop(earlier);

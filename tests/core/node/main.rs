@@ -12,6 +12,8 @@ mod lagging;
 mod lines;
 mod links;
 mod memory;
+#[cfg(feature = "saga")]
+mod order;
 mod packets;
 mod polling;
 mod readiness;
@@ -25,4 +27,6 @@ mod slow_followers;
 mod starts;
 #[path = "../../support/tier.rs"]
 mod tier;
+#[cfg(feature = "commit")]
+mod transfer;
 mod unreadable;

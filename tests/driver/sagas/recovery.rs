@@ -199,11 +199,6 @@ fn the_runbook_charges_once_and_releases_no_paid_order() {
 }
 
 #[test]
-fn the_runbook_shows_the_tested_program() {
-    assert!(include_str!("../../../docs/operate/saga-clusters.md").contains(include_str!("runbook.rs")));
-}
-
-#[test]
 fn a_recovery_founds_only_a_new_cluster_of_one_node() {
     let root = tempdir().unwrap();
     let [old, alone, unused, new] = ["old", "alone", "unused", "new"].map(|name| root.path().join(name));

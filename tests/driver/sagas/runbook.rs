@@ -1,3 +1,6 @@
+// Reconciles the held sagas after a disaster recovery. `docs/operate/saga-clusters.md` has the procedure, and
+// offers this file as a template. `recovery.rs` includes and tests it.
+
 use std::collections::BTreeSet;
 
 use quorate::driver::sagas::{Error, Filter, Refusal, Report, Resolution, Saga, Sagas, Status, StepStatus};

@@ -57,7 +57,8 @@ pub enum Call {
 /// The result of a [`Call`], which is the input of the machine's next step.
 #[derive(Clone, Debug)]
 pub enum Outcome {
-    /// The input of the first step, before any call has been made.
+    /// The input of a step that answers no call: the first step, or the one that asks a subscription for its
+    /// next items.
     Begin,
     /// The state machine has applied the command of a `Call::Write`, and has responded.
     Written {

@@ -30,7 +30,7 @@ impl Command {
     /// gives that answer, the next call follows at once. That call goes before the others that are queued for the step. In any other
     /// state of the step, the command is accepted and changes nothing.
     ///
-    /// The command is a [`Signal`](Self::Signal) with a reserved name. An engine before 0.1.3 refuses it.
+    /// The command is a [`Signal`](Self::Signal) with a reserved name.
     #[must_use]
     pub fn wake(id: RequestId, key: Arc<str>, step: &str) -> Self {
         let signal = str::from_utf8(WAKE_SIGNAL).unwrap_or_default();

@@ -32,6 +32,9 @@ impl<I: Value> Saga<I> {
     /// [version](Self::version) while parents are open. As for any saga, keep the old one registered until its sagas have ended. Raise the
     /// parent's version too if the child gains or loses its pivot, or if the type of its result changes.
     ///
+    /// A child starts even if the store is full. Under overload, the children of old parents go first, so set a
+    /// [`concurrency`](Self::concurrency) for the child's steps, and a deadline for the parent.
+    ///
     /// In a replicated store, the step waits until all nodes run a release with children, and level 3 is active.
     #[must_use]
     pub fn child<C: Value>(

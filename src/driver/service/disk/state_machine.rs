@@ -44,10 +44,20 @@ impl<C> Batch<C> {
 /// - **An error that follows from the data is a response**: a violated constraint, an overflow, a wrong type. Return `Err` only for
 ///   what concerns this node alone, such as a failed or full disk. An `Err` or a panic stops the node, and its next start repeats
 ///   the batch. So a command that fails everywhere stops every node, until you start a corrected release.
-/// - **Results must not depend on the bounds of batches**, which differ between nodes. Use no constraint that is checked only at the
-///   commit. Also use no clock, no random number, and no order that the data do not define.
-/// - **A change of the schema is a command**, with a new [version](Self::version_of). If `open` made it, the nodes would change at
-///   different entries.
+/// - **Results must not depend on how commands are batched.** One node may apply three commands in one
+///   transaction, and another node in three. A deferred foreign key is checked at commit, so it could pass at
+///   the first node and fail at the second. Likewise, `OR ROLLBACK` would undo the other commands in the batch.
+/// - **Commands must be deterministic.** Use no clock, no random number, and no order that the data do not
+///   define, such as that of a `LIMIT` without `ORDER BY`. Put times and random values into the command.
+/// - **Keep all state in the database files.** Temporary tables and connection settings, such as `PRAGMA
+///   foreign_keys`, are lost at a restart, and are missing from a copy. So make such settings in `open`,
+///   identically on all nodes, and store a counter or a running hash in the database, not in your type.
+/// - **Only `apply` changes the data.** Any other write exists at one node only, so open the connections for
+///   queries read-only.
+/// - **A change of the schema is a command**, with a new [version](Self::version_of). If `open` ran
+///   migrations, each node would migrate at a different log entry, and a copy could bring the new schema to
+///   an old release. So let `open` create only the initial schema, and only if there is no stamp. That can
+///   happen twice before the first batch.
 /// - **Deletions must shrink the files, or raise [`reusable_bytes`](Self::reusable_bytes).** The [quota](crate::replicated#the-quota)
 ///   counts their size.
 ///
