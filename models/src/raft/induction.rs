@@ -4,6 +4,15 @@
 //! that the safety properties have held for three terms, and checks that a fourth term preserves them. One
 //! term is enough because of [`LATER_TERMS_HAVE_COMMITTED`](super::properties::LATER_TERMS_HAVE_COMMITTED): a
 //! wrong commit violates it immediately, without waiting for another leader to overwrite the entry.
+//!
+//! The initial states are all triples of matching logs with at most three entries and three terms, up to
+//! renaming of nodes. The invariant is that the last committed entry is on a quorum of disks, and on each disk
+//! with an entry of a later term. In each initial state, the longest log prefix that satisfies this invariant
+//! is treated as committed. The search then allows one crash, two messages in flight and one entry in each
+//! append.
+//!
+//! This is not a proof. It omits longer logs, more nodes, messages and leaders of earlier terms, duplicates,
+//! commands, heartbeats, pre-vote, snapshots and membership changes.
 
 use super::worlds::limits;
 use super::{Expect, RaftSpec};

@@ -9,8 +9,32 @@
 //! | restore | [`Restoration::from_backup`] | those bytes | the records of a new store |
 //! | recover | [`Restoration::from_survivor`] | the store of a stopped node | the records of a new store |
 //!
-//! A restore and a recovery found a [new cluster](NewCluster). [`docs/embed/backups.md`] has the procedures. `driver::service` runs
-//! the same machines, so each side reads the backups of the other.
+//! `driver::service` runs the same machines, so each side reads the backups of the other.
+//! [`docs/operate/recovery.md`] says how to choose a source, and which writes are lost.
+//!
+//! # Back up
+//! 1. Send [`Request::Backup`](super::Request::Backup). The replica answers with a permit once it has every
+//!    write that was acknowledged before. A replica that has diverged refuses, even in the middle of a backup.
+//! 2. Pass that permit to [`BackupWriter::new`]. It takes a snapshot, so later writes do not enter the backup.
+//! 3. Carry out the steps. The replica may run between them, and each step encodes about 1 MiB. For each
+//!    [`BackupStep::ReadPage`], send [`Request::ReadPage`](super::Request::ReadPage) to the replica, and pass
+//!    the returned `data` to [`BackupWriter::add_page`].
+//! 4. At `Done`, fsync the file, and only then give it its final name.
+//!
+//! # Restore, or recover from one survivor
+//! Both create a **new cluster** of one node. Never let a node rejoin its old cluster from a copy of its data,
+//! because it would have forgotten its votes.
+//!
+//! 1. Stop all old nodes permanently. Otherwise a majority of them could still serve clients.
+//! 2. Describe the new cluster with [`NewCluster::new`].
+//! 3. Create the [`Restoration`], and carry out its steps. Make the records of each `Write` durable before the
+//!    next one. To choose a source, first do a dry run for each survivor and for the latest backup, discarding
+//!    the records. Within one cluster, the source whose report has the greatest `last` is the newest.
+//! 4. At `Done`, recover a replica from the store, and add the other members. It has worked when the node
+//!    answers a read.
+//!
+//! After an error or a crash, empty the store, and begin again. A restore needs memory for the state and a few
+//! MiB, and a recovery for the state and about 16 MiB.
 //!
 //! # Example
 //! This program needs the features `wire` and `testing`:
@@ -94,7 +118,7 @@
 //! }
 //! ```
 //!
-//! [`docs/embed/backups.md`]: ../../../quorate/manual/backups/index.html
+//! [`docs/operate/recovery.md`]: ../../../quorate/manual/recovery/index.html
 
 // | file | concern |
 // |---|---|

@@ -65,6 +65,12 @@ pub trait RunningNode: Send + Sync {
     ///
     /// A node on Raft must reach a leader, and have caught up. A leaderless member needs a store that counts, and connections to a
     /// quorum. Any other node only has to run. By default, no node is ready once its disk has hung for 3 s.
+    ///
+    /// A busy node of a service stays ready as long as the committed commands that it has received wait for less
+    /// than `request_timeout`. Otherwise a load balancer would drop all nodes together, although they still
+    /// answer in time. If you raise that timeout, the local reads of a ready node can be that much older. A
+    /// follower that does not receive committed entries becomes unready after four election timeouts, and so
+    /// does a lagging replica of sagas or transactions.
     fn is_ready(&self) -> bool;
 
     /// The node's counters since its start.

@@ -130,6 +130,25 @@ impl Sagas {
     ///
     /// Its deadline and the timeouts of its signals start again. For a saga that is not held, this changes
     /// nothing.
+    ///
+    /// # Parents and children
+    /// In a list, a child's key begins with the key of its parent and the name of the step, and
+    /// [`Report::parent_key`] tells children from other sagas. Keep a parent held while one of its children is
+    /// unresolved. For each child step of the parent, in order:
+    ///
+    /// 1. Get the child's key from [`Report::child_key`]. If the child is lost but has left a trace in another
+    ///    system, `start` it under that key. It is then held with its parent.
+    /// 2. Record the child's findings. If it has done all its steps, `complete` the parent's step with the
+    ///    child's result.
+    /// 3. If the child was being compensated, call `cancel_held` for the parent and then for the child.
+    ///    Otherwise the parent would charge for what the child has released. If the child has a pivot, cancel
+    ///    only the child.
+    ///
+    /// A lost child of a surviving parent gets its old call keys again. The children of a lost parent get new
+    /// keys of both kinds, so pass the parent's key in their input, and make it searchable in the other systems.
+    ///
+    /// Sagas that a step starts itself, through `Step::sagas`, are not linked to it. Reconcile each of them in
+    /// the same way, and release it before its parent.
     pub fn release(&self, key: &str) -> Reply<Report> {
         self.change(|id| Command::Reconcile { id, action: HoldAction::Release(key.into()) })
     }

@@ -188,6 +188,9 @@ fn script(name: &str, version: Version, steps: &[PlanStep]) -> Vec<Command> {
 /// | has succeeded before any compensation began | yes | yes, unless it only waits |
 /// | was compensated | as before | no |
 /// | has no undo, and its saga was compensated | as before | as before |
+///
+/// For example, `saga.status() != Status::Compensated || !saga.may_have_effect("reserve")` finds a forgotten
+/// compensation.
 #[derive(Clone, Copy, Debug)]
 pub struct SagaView<'a> {
     pub(super) saga: &'a Workflow,

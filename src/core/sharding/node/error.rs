@@ -16,6 +16,14 @@ use crate::sharding::{Epoch, MapError, Partitioning};
 /// Suppose that the first attempt of a write is lost, its shard moves, and the new owner rejects the second attempt because a disk is
 /// full. The first attempt may have run before the move, so you get `Unknown`. The same holds for the requests of operators: a refusal
 /// after a lost attempt is `Unknown`. Read the layout, or repeat the request to get the reason.
+///
+/// If a member does not answer within a second, the node sends its oldest request to another one, and the
+/// others follow once that has succeeded. It does not copy requests that merely wait behind earlier ones,
+/// because copies would only add to the overload.
+///
+/// A node accepts up to `max_pending_requests` requests for one group, 4,096 by default, and twice as many
+/// for all groups together. A group may hold only as many of these slots as remain free, so one that has lost
+/// its majority leaves slots for the others. Further requests fail with `Full`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Error {

@@ -11,7 +11,8 @@ use quorate::testing::simulation::{FaultKind, FaultMix, Simulation};
 use super::reports::assert_fails;
 use super::{MILLISECOND, SECOND};
 
-/// The manual's workers, without their second check of the fence.
+/// Two workers increment a counter under a lock, as the manual describes. They check the fence before they
+/// read, but not before they write, so a pause that outlasts the lease loses an update.
 #[test]
 #[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn the_seeds_of_the_manual_find_the_lost_update() {
