@@ -34,10 +34,9 @@ const KEY: &str = "a";
 /// Your functions are not called. A retry has no backoff, no operator resolves a stuck step, and each request waits until earlier
 /// records are durable. [`docs/check/checking.md`] has an example.
 ///
-/// Each parallel step multiplies the states, and so does each crash. Six steps, of which three are parallel,
-/// take 720,000 states and 3 CPU minutes, or 38,000 states without a crash. Invariants add some more. If the
-/// search reaches its limit, lower [`max_crashes`](Self::max_crashes), or raise
-/// [`max_states`](Self::max_states).
+/// Each parallel step multiplies the states, and so does each crash. Invariants add some more.
+/// `models/README.md` has the cost of a typical plan. If the search reaches its limit, lower
+/// [`max_crashes`](Self::max_crashes), or raise [`max_states`](Self::max_states).
 ///
 /// [`docs/check/checking.md`]: ../../quorate/manual/checking/index.html#ready-made-checks
 #[derive(Clone, Debug)]
