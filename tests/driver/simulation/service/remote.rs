@@ -5,9 +5,11 @@ use std::time::Duration;
 use quorate::driver::service::{Client, ClientPort, ClientSetup, Served, Service, Setup};
 use quorate::driver::{NodeError, OnLinkError};
 use quorate::id::ClusterId;
-use quorate::raft::Index;
+use quorate::raft::{Index, MemberChange};
 use quorate::replicated::{Cause, Error, StateMachine};
-use quorate::testing::simulation::{Boot, Daemon, Down, Fault, Sim, SimNode, SimNodes, Simulation};
+use quorate::testing::simulation::{
+    Boot, Daemon, Down, Fault, ServiceDaemon, Sim, SimNode, SimNodes, Simulation,
+};
 
 use super::clients::{Clients, Replicas};
 use super::fixture::{Counter, ELECTION, MILLISECOND, SECOND, SLOW, SLOW_TIME, cluster, compute, scripted};
@@ -29,6 +31,14 @@ impl<S: Served> Daemon for Open<S> {
 
     async fn ended(&self) -> Result<(), NodeError> {
         self.service.ended().await
+    }
+}
+
+impl<S: Served> ServiceDaemon for Open<S> {
+    type State = S;
+
+    fn service(&self) -> &Service<S> {
+        &self.service
     }
 }
 
@@ -176,6 +186,67 @@ fn a_client_of_another_cluster_is_rejected_without_waiting() {
         let began = sim.now();
         assert_eq!(client.write(1).await, Err(Error::NotApplied(Cause::Rejected)));
         assert!(sim.now() - began < SECOND);
+    });
+}
+
+#[test]
+fn clients_leave_a_removed_node_that_keeps_running() {
+    scripted(async |sim| {
+        let nodes = three(sim);
+        let cluster = cluster_id(&nodes).await;
+        sim.sleep(ELECTION).await;
+        let leader = nodes.get(nodes.retry(async |node| node.service.status().await).await.leader.unwrap());
+        let removed = nodes.all().into_iter().find(|node| node.id() != leader.id()).unwrap();
+        // Each client begins at a random node, so some begin at the one that we remove.
+        let clients: Vec<_> = (0..10).map(|_| connect(cluster, &[leader.clone(), removed.clone()])).collect();
+        let stranded = connect(cluster, std::slice::from_ref(&removed));
+        assert_eq!(stranded.write(0).await, Ok(0));
+
+        let mut sums = Vec::new();
+        for round in 0..3 {
+            let replies: Vec<_> = clients.iter().map(|client| client.write(1)).collect();
+            if round == 1 {
+                let removal = [MemberChange::Remove { node: removed.id() }];
+                let result = leader.call(async |node| node.service.change_members(removal).await).await;
+                assert_eq!(result, Ok(Ok(())));
+            }
+            for reply in replies {
+                sums.push(reply.await.unwrap());
+            }
+        }
+        sums.sort_unstable();
+        assert_eq!(sums, Vec::from_iter(1..=30));
+
+        // The removed node lacks the last writes, so it must not answer.
+        assert!(matches!(stranded.read(()).await, Err(Error::NotApplied(_))));
+        assert!(stranded.write(1).await.is_err());
+        for client in clients {
+            assert_eq!(client.read(()).await, Ok(30));
+        }
+    });
+}
+
+#[test]
+fn after_a_restore_a_client_needs_the_new_cluster_id() {
+    scripted(async |sim| {
+        let nodes = three(sim);
+        // The restored cluster will begin at node 4.
+        let addresses = || (1..=4).map(|node| format!("n{node}:7200"));
+        let connect = |cluster| {
+            let setup = ClientSetup::new(cluster, addresses()).on_link_error(OnLinkError::new(drop));
+            setup.start::<Counter>().unwrap()
+        };
+        let client = connect(cluster_id(&nodes).await);
+        assert_eq!(client.write(1).await, Ok(1));
+        let backup = nodes.back_up().await;
+        assert_eq!(client.write(1).await, Ok(2));
+
+        // The client has seen a write that the restore loses, so it must not continue as if nothing had happened.
+        let restored = nodes.restore(&backup, 1).await;
+        let cluster = cluster_id(&restored).await;
+        assert_eq!(client.read(()).await, Err(Error::NotApplied(Cause::Rejected)));
+        assert_eq!(client.write(10).await, Err(Error::NotApplied(Cause::Rejected)));
+        assert_eq!(connect(cluster).write(100).await, Ok(101));
     });
 }
 
