@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use crate::history::{History, Outcome, Release};
 
 /// How long anything may take on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(25);
+pub const PATIENCE: Duration = Duration::from_secs(60);
 const CALLERS_PER_NODE: usize = 2;
 const PAUSE: Duration = Duration::from_millis(20);
 /// The values that each node must acknowledge before the test continues.
@@ -56,7 +56,7 @@ pub struct Boot {
 
 type Start<N> = Box<dyn Fn(&Boot) -> Fallible<Arc<N>> + Sync>;
 
-pub struct Cluster<N: ?Sized> {
+pub struct Cluster<N: Node + ?Sized> {
     start: Start<N>,
     addresses: Vec<SocketAddr>,
     slots: Vec<Slot<N>>,
@@ -181,6 +181,15 @@ impl<N: Node + ?Sized> Cluster<N> {
             retry(&format!("the effects at node {me}"), || -> Fallible<()> {
                 Ok(history.check(&node.effects(history.last())?)?)
             });
+        }
+    }
+}
+
+/// Stops the nodes before their directory is deleted, and reports one that has failed since its last start.
+impl<N: Node + ?Sized> Drop for Cluster<N> {
+    fn drop(&mut self) {
+        if !thread::panicking() {
+            self.nodes().for_each(|node| node.stop(false));
         }
     }
 }

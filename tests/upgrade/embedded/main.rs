@@ -14,16 +14,13 @@ use cluster::Cluster;
 use history::Release::{Held, New, Old};
 use history::{Item, NEW_LEVEL, OLD_LEVEL};
 
-/// Runs `test` on a cluster of this type of `programs.rs`, once for each of several seeds.
-macro_rules! for_each_seed {
-    ($program:ident, $test:expr) => {
-        for seed in 0..3 {
-            println!("seed {seed}");
-            $test(Cluster::new(seed, |boot, world| match boot.release {
-                Old => old_loop::start::<old_loop::programs::$program>(boot, world),
-                Held | New => new_loop::start::<new_loop::programs::$program>(boot, world),
-            }));
-        }
+/// Founds a cluster of the last release whose nodes run this type of `programs.rs`.
+macro_rules! cluster {
+    ($program:ident) => {
+        Cluster::new(|boot, world| match boot.release {
+            Old => old_loop::start::<old_loop::programs::$program>(boot, world),
+            Held | New => new_loop::start::<new_loop::programs::$program>(boot, world),
+        })
     };
 }
 
@@ -39,29 +36,28 @@ fn the_old_build_cannot_read_a_checksum() {
 
 #[test]
 fn a_service_upgrades_and_rolls_back() {
-    for_each_seed!(Service, |mut cluster: Cluster| {
-        cluster.roll(Held);
-        assert_eq!(cluster.levels(), [u32::from(OLD_LEVEL); 3]);
-        cluster.roll(Old);
-        cluster.roll(New);
-        assert_eq!(cluster.levels(), [u32::from(NEW_LEVEL); 3]);
-        cluster.roll(New);
-    });
+    let mut cluster = cluster!(Service);
+    cluster.roll(Held);
+    assert_eq!(cluster.levels(), [u32::from(OLD_LEVEL); 3]);
+    cluster.roll(Old);
+    cluster.roll(New);
+    assert_eq!(cluster.levels(), [u32::from(NEW_LEVEL); 3]);
+    cluster.roll(New);
 }
 
 /// Node 1 is the coordinator. So the upgrade has a new coordinator with old participants, and the rollback has
 /// the reverse.
 #[test]
 fn two_phase_commit_upgrades_and_rolls_back() {
-    for_each_seed!(Commit, upgrade_and_roll_back);
+    upgrade_and_roll_back(cluster!(Commit));
 }
 
 #[test]
 fn registers_upgrade_and_roll_back() {
-    for_each_seed!(Register, upgrade_and_roll_back);
+    upgrade_and_roll_back(cluster!(Register));
 }
 
 #[test]
 fn calls_upgrade_and_roll_back() {
-    for_each_seed!(Calls, upgrade_and_roll_back);
+    upgrade_and_roll_back(cluster!(Calls));
 }

@@ -174,7 +174,7 @@ impl Node for sharding::Node<Lists> {
         if layout.is_balancing() {
             _ = self.set_balancing(false).wait();
         } else if !has_arrived && layout.moves().next().is_none() {
-            _ = self.move_shard(key(0), to).wait();
+            println!("a move to {to}: {:?}", self.move_shard(key(0), to).wait());
         }
         has_arrived
     }

@@ -86,6 +86,7 @@ pub fn start(boot: &Boot, accounts: &Accounts) -> Fallible<Arc<Bank>> {
         (false, _) => Setup::replicated(CLUSTER, COORDINATOR, me, replicas).shared("alice", alice),
     };
     setup.scan_interval = Duration::from_secs(1);
+    setup = setup.on_event(|event| println!("{event:?}"));
     if me != server {
         setup = setup.remote("bob", server, address);
     }
