@@ -31,7 +31,7 @@ pub trait Node: Send + Sync {
         true
     }
 
-    /// Works towards making node `to` the leader, or group `to` the owner of a shard. Returns whether it is.
+    /// Works towards making node `to` the leader, and returns whether it is. Shards move a shard instead.
     fn hand_over(&self, _to: u64) -> bool {
         true
     }

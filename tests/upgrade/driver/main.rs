@@ -129,7 +129,7 @@ fn transactions_run_on_new_stores_of_mixed_releases() {
     }
 }
 
-/// The store of a CRDT cannot be rolled back.
+/// The store of a CRDT cannot be rolled back. The first round gives the old replicas epochs to prune.
 #[test]
 fn crdts_converge_while_they_upgrade() {
     let clusters: [Cluster<dyn Node>; 2] =

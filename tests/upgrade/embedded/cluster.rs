@@ -11,7 +11,7 @@ pub const MAX_PACKET_BYTES: usize = 1200;
 /// How long a packet travels.
 const TICK: Duration = Duration::from_millis(10);
 const TICKS_PER_SECOND: u64 = 100;
-const TICKS_PER_VALUE: u64 = 8;
+const TICKS_PER_VALUE: u64 = 4;
 /// Under load, one in this many packets is lost.
 const LOSS: u64 = 50;
 
@@ -111,7 +111,7 @@ impl Cluster {
             }
             self.idle(10);
             let acknowledged = self.world.history.done().count() - before;
-            assert!(acknowledged >= 15, "only {acknowledged} values were acknowledged");
+            assert!(acknowledged >= 30, "only {acknowledged} values were acknowledged");
             self.check();
         }
     }

@@ -287,7 +287,7 @@ impl Program for Calls {
         use rpc::{CallError, Notice, Request};
         match notice {
             Notice::Called { from, call, request, .. } => {
-                // All handlers share one list.
+                // All handlers share one list, under an id that no node has.
                 world.effects.entry(0).or_default().push(request);
                 return Some(Request::Reply { to: from, call, result: Ok(request) });
             }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::quorate::driver::{service, sharding};
-use super::quorate::id::{GroupId, NodeId};
+use super::quorate::id::NodeId;
 use super::quorate::raft::Index;
 use super::quorate::replicated::{self, StateMachine};
 use super::quorate::sharding::{Key, KeyRange, Keyed, Measure, Partitioning, Table};
@@ -166,17 +166,21 @@ impl Node for sharding::Node<Lists> {
         stop!(self, is_graceful);
     }
 
+    /// Moves the first of the three shards back and forth between the groups of the other two.
     fn hand_over(&self, to: u64) -> bool {
-        let to = GroupId(to as u32);
         let layout = self.layout();
-        let has_arrived = layout.shard(&key(0)).is_some_and(|shard| shard.group == to);
+        let &[first, second, third] = &Vec::from_iter(layout.shards().map(|shard| shard.group))[..] else {
+            return false;
+        };
+        assert_ne!(second, third);
+        let destination = if to == 3 { third } else { second };
         // If a request fails, the test calls us again. Balancing would move the shard back.
         if layout.is_balancing() {
             _ = self.set_balancing(false).wait();
-        } else if !has_arrived && layout.moves().next().is_none() {
-            println!("a move to {to}: {:?}", self.move_shard(key(0), to).wait());
+        } else if first != destination && layout.moves().next().is_none() {
+            _ = self.move_shard(key(0), destination).wait();
         }
-        has_arrived
+        first == destination
     }
 
     fn levels(&self) -> Vec<u32> {

@@ -35,7 +35,7 @@ impl Steps {
         calls.callers.insert(self.release);
     }
 
-    /// The key of a parked saga until the repair.
+    /// Returns `key` until the repair, and then `None`, which matches no parked saga.
     fn parked<'a>(&self, key: &'a str) -> Option<&'a str> {
         (!self.shop.is_repaired.load(SeqCst)).then_some(key)
     }
@@ -81,9 +81,9 @@ impl Steps {
         let [a, b, c, d] = [(); 4].map(|()| self.clone());
         Saga::new("order")
             .blocking_step("reserve", move |step| a.reserve(step), move |step, _| b.release(step))
-            .blocking_step_without_undo("is large", |step| Ok(step.key() == "waiting"))
+            .blocking_step_without_undo("needs approval", |step| Ok(step.key() == "waiting"))
             .signal::<()>("approval", Duration::MAX)
-            .only_if("is large")
+            .only_if("needs approval")
             .sleep("cooling off", Duration::from_millis(20))
             .blocking_pivot("charge", move |step| c.charge(step))
             .policy(retry_soon)
@@ -249,7 +249,7 @@ impl SagaNode for Orchestrator {
                 false => self.sagas.start(&self.order, key, &item).wait(),
             });
         }
-        // These requests may have an unknown outcome, so the status decides whether to repeat them.
+        // The request is refused until the saga is stuck.
         wait_until("giving up", || {
             _ = self.sagas.give_up("given-up", "ship").wait();
             self.status("given-up").is_ok_and(|status| status == "GivenUp")
