@@ -25,6 +25,17 @@ mod old_nodes {
     fn step_key(step: &quorate::driver::sagas::Step<crate::history::Item>) -> String {
         step.idempotency_key()
     }
+
+    /// Low limits, so that the upgraded nodes find compacted logs and collected tombstones.
+    fn tune_crdts(config: &mut quorate::crdt::sync::Config) {
+        config.max_log_entries = 32;
+        config.collect_after_events = 32;
+    }
+
+    /// Small blocks, so that the upgraded nodes find an archive.
+    fn tune_sagas(config: &mut quorate::saga::workflow::Config) {
+        config.sagas_per_block = 16;
+    }
 }
 
 #[path = "nodes"]
@@ -42,6 +53,10 @@ mod new_nodes {
     fn step_key(step: &quorate::driver::sagas::Step<crate::history::Item>) -> String {
         step.step_key()
     }
+
+    // These settings are private in this release.
+    fn tune_crdts(_: &mut quorate::crdt::sync::Config) {}
+    fn tune_sagas(_: &mut quorate::saga::workflow::Config) {}
 }
 
 use std::sync::Arc;

@@ -53,11 +53,10 @@ pub fn counters(boot: &Boot) -> Fallible<Arc<SyncedCrdt<RecordMap<u64, PnCounter
 
 fn start<S: Model>(boot: &Boot) -> Fallible<Arc<SyncedCrdt<S>>> {
     let mut setup = Setup::new(CLUSTER, NodeId(boot.me), members(boot));
-    // Low limits, so that the replicas also compact their logs, collect tombstones and prune.
     setup.config.sync_interval = Delay::exactly(Duration::from_millis(100));
-    setup.config.max_log_entries = 32;
-    setup.config.collect_after_events = 32;
+    // A low limit, so that the replicas also prune.
     setup.config.prune_after_epochs = 2;
+    super::tune_crdts(&mut setup.config);
     Ok(Arc::new(setup.open(&boot.directory)?))
 }
 

@@ -186,7 +186,7 @@ pub fn start(boot: &Boot, shop: &Arc<Shop>) -> Fallible<Arc<Orchestrator>> {
         setup = setup.replicated(CLUSTER, NodeId(boot.me), members(boot));
     }
     hold_level(boot, &mut setup.max_level);
-    setup.config.sagas_per_block = 16;
+    super::tune_sagas(&mut setup.config);
     // The saga `mid-call` is interrupted by almost every restart and handover.
     setup.config.max_restarts = u16::MAX;
     if boot.is_first {
