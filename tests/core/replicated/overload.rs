@@ -5,6 +5,7 @@ mod cluster;
 #[path = "../../../benches/overload/load.rs"]
 mod load;
 
+use std::ops::Range;
 use std::time::Duration;
 
 use quorate::id::NodeId;
@@ -118,6 +119,28 @@ fn syncs_of_a_second_fail_no_write_of_a_light_load() {
     }
     cluster.run_for(6 * SECOND);
     assert_eq!(cluster.answers.iter().filter(|answer| answer.result.is_ok()).count(), 144);
+}
+
+/// With such fsyncs a write takes about 2 s even without a queue. The hang makes the node hurry, and if it
+/// shrank its window then, it would serve less than the load and keep timing out.
+#[test]
+fn slow_disks_recover_from_a_long_hang_under_load() {
+    const PER_SECOND: u32 = 50;
+    const HANG: Range<u32> = 2..14;
+
+    let mut cluster = Cluster::new(FAST);
+    let mut later_writes = Vec::new();
+    for second in (0..35 * PER_SECOND).map(|at| at / PER_SECOND) {
+        cluster.costs.sync =
+            if HANG.contains(&second) { (HANG.end - second) * SECOND } else { SECOND * 9 / 10 };
+        let id = cluster.write(NODES[1], 100);
+        later_writes.extend((second >= HANG.end + 7).then_some(id));
+        cluster.run_for(SECOND / PER_SECOND);
+    }
+    cluster.run_for(6 * SECOND);
+    assert!(cluster.answers.iter().any(|answer| answer.result.is_err()), "the hang has no effect");
+    cluster.answers.retain(|answer| answer.result.is_ok() && answer.id >= later_writes[0]);
+    assert_eq!(cluster.answers.len(), later_writes.len());
 }
 
 /// A distant cluster, shortly after one write has occupied a link for `duration`.

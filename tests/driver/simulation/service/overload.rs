@@ -83,7 +83,7 @@ fn workload_with_high_latency() {
     });
 }
 
-/// Each write takes over a second even without a queue, so a node that shrank its window would never catch up.
+/// Each write takes over a second even without a queue, so the window must grow again in few round trips.
 #[test]
 fn slow_disks_recover_from_a_hang_under_load() {
     scripted(async |sim| {
