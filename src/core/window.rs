@@ -64,6 +64,12 @@ impl Window {
         self.intervals_left > 1
     }
 
+    /// Whether the present interval has at most a quarter of the successes of a recent one.
+    #[cfg(feature = "commit")]
+    pub(crate) fn has_paused(&self) -> bool {
+        self.latest.requests <= self.history.iter().map(|it| it.requests / 4).max().unwrap_or(0)
+    }
+
     /// Makes the limit apply at least until the end of the present interval.
     #[cfg(all(feature = "raft", feature = "wire"))]
     pub(crate) fn start_limiting(&mut self) {

@@ -18,6 +18,7 @@ use core::cmp::Reverse;
 use super::config::Config;
 use super::ids::{Nodes, TxId};
 use crate::id::NodeId;
+use crate::time::Delay;
 use crate::window::{Load, Timing, Window};
 
 /// Roughly what a prepare costs besides its work.
@@ -48,8 +49,10 @@ struct Route {
     /// The youngest prepare that was answered in this period, and in the last one.
     fastest: Option<Seniority>,
     fastest_before: Option<Seniority>,
-    /// The lowest age at which a prepare was ever answered.
-    fastest_ever: Option<u32>,
+    /// The number of the newest transaction whose prepare waits for the vote for a probe.
+    withheld: Option<u64>,
+    /// Whether the votes have paused since they were last prompt.
+    has_paused: bool,
     /// The expiries since the last message of any kind.
     silent_periods: u32,
     /// The bytes of the prepares that [`Congestion::may_resend`] has not been asked about since the last expiry.
@@ -79,15 +82,16 @@ impl Congestion {
         route.silent_periods = 0;
     }
 
-    /// Called when a prepare is answered before its transaction has aborted.
-    pub(super) fn on_vote(&mut self, route: &[NodeId], work_bytes: usize, age: u32, tx: TxId) {
-        let Some(route) = self.get_mut(route) else { return };
+    /// Called when a prepare is answered before its transaction has aborted. Returns true if that shows the
+    /// withheld prepares to be lost. The caller then sets the resend timer to [`short_period`].
+    pub(super) fn on_vote(&mut self, route: &[NodeId], work_bytes: usize, age: u32, tx: TxId) -> bool {
+        let Some(route) = self.get_mut(route) else { return false };
         route.silent_periods = 0;
         route.in_flight = route.in_flight.minus(load(work_bytes));
         route.window.on_success(load(work_bytes));
         let seniority = (age, Reverse(tx.number));
         route.fastest = Some(route.fastest.map_or(seniority, |earlier| earlier.min(seniority)));
-        route.fastest_ever = Some(route.fastest_ever.map_or(age, |earlier| earlier.min(age)));
+        route.withheld.take_if(|withheld| *withheld < tx.number).is_some()
     }
 
     /// Called at each expiry of the resend timer, with the route, the bytes of work and the age of each
@@ -119,13 +123,19 @@ impl Congestion {
     /// Whether to send a prepare again. Ask after [`end_period`](Self::end_period), oldest transaction first.
     pub(super) fn may_resend(&mut self, route: &[NodeId], work_bytes: usize, age: u32, tx: TxId) -> bool {
         let Some(route) = self.get_mut(route) else { return true };
+        let is_small_tail = route.newer_bytes <= PROBE_BYTES;
         route.newer_bytes = route.newer_bytes.saturating_sub(load(work_bytes).bytes);
         // A connection delivers in order, so a prepare may be lost only if a younger one has been answered.
         // If none was answered, copies could pile up in a stalled link. So we send only the newest prepares,
-        // whose votes will show that the older ones are lost. A batch is sent within one period, so the ages
-        // alone would not show that.
-        let seniority = (age, Reverse(tx.number));
-        route.fastest_before.map_or(route.newer_bytes < PROBE_BYTES, |fastest| seniority > fastest)
+        // as *probes* whose votes will show that the older ones are lost.
+        let Some(fastest) = route.fastest_before else {
+            let is_probe = route.newer_bytes < PROBE_BYTES;
+            route.withheld = if is_probe { route.withheld } else { Some(tx.number) };
+            return is_probe;
+        };
+        // A batch is sent within one period, so the ages alone would not show which prepare is younger. Nothing
+        // can overtake the last prepares of a batch, so we copy them if that is cheap.
+        (age, Reverse(tx.number)) > fastest || is_small_tail
     }
 
     #[cfg(feature = "check")]
@@ -149,14 +159,15 @@ impl Congestion {
 
 impl Route {
     fn end_period(&mut self, backlog: Load, oldest: u32, timing: Timing) {
-        // One late vote may just have waited for a lock, and a resource may always be slow. So the sign of a
-        // queue is that even the fastest vote has become later, or that a live node answers nothing in time.
-        let delay = match self.fastest.zip(self.fastest_ever) {
-            // Even a prompt vote has age 1 if the timer expires just before it arrives.
-            Some(((fastest, _), ever)) => fastest.saturating_sub(ever.saturating_sub(1)),
-            None if self.silent_periods == 0 => oldest,
-            None => 0,
-        };
+        // One late vote may just have waited for a lock. So the sign of a queue is that even the fastest vote
+        // is late, or that a live node answers nothing in time.
+        let unanswered_for = if self.silent_periods == 0 { oldest } else { 0 };
+        let delay = self.fastest.map_or(unanswered_for, |(age, _)| age);
+        // A queue keeps its bottleneck busy. If the votes paused while they became late, the links have become
+        // longer instead. Throttling would then refuse what can commit, so we wait for most of the timeout.
+        self.has_paused = self.window.has_paused() || (self.has_paused && delay > 1);
+        let is_latency = self.has_paused && delay < timing.intervals(timing.timeout / 4).saturating_mul(3);
+        let delay = if is_latency && !self.window.is_limiting() { 0 } else { delay };
         // The window itself keeps the delay low. Lifting it for that reason, while half of it is in use, would
         // admit the whole overload again.
         let is_needed = !self.window.has_room(self.in_flight.plus(self.in_flight), MAX_REQUESTS);
@@ -168,6 +179,7 @@ impl Route {
             self.window = Window::default();
         }
         self.fastest_before = self.fastest.take();
+        self.withheld = None;
         self.in_flight = backlog;
         self.newer_bytes = backlog.bytes;
     }
@@ -178,6 +190,13 @@ impl Route {
 pub(super) fn timing(config: &Config) -> Timing {
     let interval = config.resend_interval.min.saturating_add(config.resend_interval.max) / 2;
     Timing { timeout: config.vote_timeout.min.saturating_mul(2), interval }
+}
+
+/// How soon to retransmit once a probe has shown a loss. After a whole period, a standby leader of Paxos Commit
+/// would have aborted the transactions. With no delay at all, the votes for the other probes would arrive in
+/// the next period, and make the queued copies look lost too.
+pub(super) fn short_period(config: &Config) -> Delay {
+    Delay::exactly(config.resend_interval.min / 8)
 }
 
 const fn load(work_bytes: usize) -> Load {

@@ -217,9 +217,10 @@ pub enum Refusal {
     /// [`Config::max_bytes`](crate::commit::Config::max_bytes) is reached, or a participant is overloaded: try again
     /// later.
     ///
-    /// A participant counts as overloaded once even its fastest votes have become later by two thirds of
-    /// `vote_timeout`. It then gets about as many concurrent prepares as it has answered in the last four fifths
-    /// of that timeout. A leader of Paxos Commit applies this to each set of resource managers.
+    /// A participant counts as overloaded once even its fastest votes take two thirds of `vote_timeout`. If the
+    /// votes paused first, as when a link becomes longer, they may take one and a half times that timeout. An
+    /// overloaded participant gets about as many concurrent prepares as it has answered in the last four fifths
+    /// of the timeout. A leader of Paxos Commit applies this to each set of resource managers.
     Full,
     /// All transaction numbers have been used.
     Exhausted,

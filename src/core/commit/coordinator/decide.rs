@@ -5,6 +5,7 @@ use super::turns::ask_next;
 use super::{Coordinator, Entry, Notice, Phase, Refusal, Timer, Transaction, reject};
 use crate::Payload;
 use crate::commit::Rejection;
+use crate::commit::congestion::short_period;
 use crate::commit::ids::{Mode, Outcome, TxId, Vote};
 use crate::commit::message::Message;
 use crate::id::NodeId;
@@ -32,7 +33,9 @@ impl<W: Payload> Coordinator<W> {
         branch.vote = Some(vote);
         if let Some(work) = branch.work.take() {
             self.bytes = self.bytes.saturating_sub(work.size_bytes());
-            self.congestion.on_vote(&[from], work.size_bytes(), transaction.age, tx);
+            if self.congestion.on_vote(&[from], work.size_bytes(), transaction.age, tx) {
+                cx.set_timer(Timer::Resend, short_period(&self.config));
+            }
         }
         if vote == Vote::No {
             return self.abort(tx.number, cx);
@@ -202,7 +205,9 @@ impl<W: Payload> Coordinator<W> {
             return reject(from, Rejection::NotAParticipant, cx);
         }
         for work in transaction.branches.iter().filter_map(|branch| branch.work.as_ref()) {
-            self.congestion.on_vote(&[from], work.size_bytes(), transaction.age, tx);
+            if self.congestion.on_vote(&[from], work.size_bytes(), transaction.age, tx) {
+                cx.set_timer(Timer::Resend, short_period(&self.config));
+            }
         }
         drop_work(transaction, &mut self.bytes);
         cx.notify(match outcome {

@@ -277,10 +277,10 @@ impl<W> Transaction<W> {
 }
 
 impl<W: Payload> Transaction<W> {
-    /// The size of the work in the prepares. It is 0 once ballot 0 is over.
+    /// The size of the work in the largest prepare, which loads its link the most. It is 0 once ballot 0 is over.
     fn work_bytes(&self) -> usize {
         let works = self.branches.iter().filter_map(|branch| branch.work.as_ref());
-        works.map(W::size_bytes).fold(0, usize::saturating_add)
+        works.map(W::size_bytes).max().unwrap_or(0)
     }
 }
 

@@ -39,7 +39,7 @@ impl<W: Payload> Leader<W> {
             unanswered: false,
             age: 0,
         };
-        self.congestion.on_begin(&transaction.managers(), bytes);
+        self.congestion.on_begin(&transaction.managers(), transaction.work_bytes());
         cx.notify(Notice::Begun { id, tx });
         send_prepare(&transaction, cx);
         self.bytes = self.bytes.saturating_add(bytes);

@@ -1,9 +1,10 @@
 //! Outcomes: deciding, notifying, collecting acknowledgements, and forgetting.
 
 use super::begin::send_decision;
-use super::{Leader, Notice, Phase, Transaction, reject};
+use super::{Leader, Notice, Phase, Timer, Transaction, reject};
 use crate::Payload;
 use crate::commit::Rejection;
+use crate::commit::congestion::short_period;
 use crate::commit::ids::{Outcome, TxId, Vote};
 use crate::commit::paxos::ballot::Ballot;
 use crate::commit::paxos::message::Message;
@@ -17,8 +18,9 @@ impl<W: Payload> Leader<W> {
         if !self.congestion.is_idle()
             && let Some(voted) = self.position(tx).and_then(|at| self.transactions.get(at))
             && voted.phase == Phase::Voting
+            && self.congestion.on_vote(&voted.managers(), voted.work_bytes(), voted.age, tx)
         {
-            self.congestion.on_vote(&voted.managers(), voted.work_bytes(), voted.age, tx);
+            cx.set_timer(Timer::Resend, short_period(&self.config.commit));
         }
         let Some(mut transaction) = self.remove(tx) else { return };
         transaction.set_phase(Phase::Decided(outcome));
