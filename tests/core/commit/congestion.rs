@@ -64,13 +64,13 @@ impl Bench {
         Self { host, notices: Vec::new() }
     }
 
-    /// Begins 10 transactions at `A`. It answers the first in the second period, and the next in the fifth.
+    /// Begins 10 transactions at `A`. It answers the first in the second period, and the next in the seventh.
     fn congested() -> Self {
         let mut bench = Self::new();
         (1..=10).for_each(|id| assert_eq!(bench.begin(id, &[A]), [id]));
         bench.resend();
         bench.vote(1);
-        (0..3).for_each(|_| _ = bench.resend());
+        (0..5).for_each(|_| _ = bench.resend());
         bench.vote(2);
         bench.resend();
         bench
