@@ -13,7 +13,8 @@ use crate::time::Time;
 ///
 /// The outer [`Machine`] must also forward `origin`, `admit_message`, `is_urgent`, `member_address`,
 /// `configured_node`, `seed_config` and `fit_to_messages` to the inner one. An event loop needs these
-/// methods, but a model check cannot tell that they are missing.
+/// methods, but a model check cannot tell that they are missing. If it talks to nodes that run the plain
+/// machine, also forward `CAPABILITIES` and `for_peer`, or those nodes take it for an old release.
 #[allow(missing_debug_implementations, reason = "it contains a closure")]
 pub struct InnerContext<'a, Outer: Machine, Cx, F, M> {
     cx: &'a mut Cx,
