@@ -17,6 +17,7 @@ mod replicas;
 mod reports;
 mod specs;
 mod upgrades;
+mod wrapped_raft;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
