@@ -44,7 +44,8 @@ fn state_machine(criterion: &mut Criterion) {
 }
 
 fn machine_on_raft(criterion: &mut Criterion) {
-    use on_raft::{Member, Notice, Timer};
+    use on_raft::{Member, Notice};
+    use quorate::internal::hidden::on_raft::Timer;
     let member = |me| Member::new(voter(me), NodeId(9), ());
     for (name, amount) in [("on_raft with a record", 1), ("on_raft without a record", 0)] {
         let mut nodes = Nodes::<OnRaft<Counter>>::new(member).elected(Timer::Raft(ELECTION));

@@ -94,7 +94,7 @@ fn a_recovery_from_more_than_the_record_is_checked() {
 /// Only replicas that transfer in chunks have a record at a crash.
 fn crdt(has_chunks: bool) -> Rules<CrdtSpec> {
     let intervals = if has_chunks { 2 } else { 0 };
-    Rules::new(CrdtSpec::new(2).configured(|config| config.resend_after_intervals = intervals), limits())
+    Rules::new(CrdtSpec::new(2).configured(|config| config.set_resend_after_intervals(intervals)), limits())
 }
 
 #[test]

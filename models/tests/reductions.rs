@@ -499,7 +499,10 @@ fn atomic_flushes_preserve_the_results_of_two_phase_commit() {
     for mode in MODES {
         let one = || CommitSpec::new(1).with_transaction(mode);
         let short = |spec: CommitSpec| {
-            spec.configured(|config| (config.max_tombstones, config.journal_slack) = (1, 1))
+            spec.configured(|config| {
+                config.max_tombstones = 1;
+                config.set_journal_slack(1);
+            })
         };
         let yes = || voting(&[Vote::Yes], commit(mode));
         let twice = || short(one().with_transaction(mode));

@@ -79,6 +79,12 @@ pub trait Operated: Clone + Send + Sync + 'static {
     /// As [`Service::next_event`].
     fn next_event(&self) -> Option<Event>;
 
+    /// Blocks until the next event, and describes it for the log. Implement it if your node has events that
+    /// an [`Event`] cannot express.
+    fn next_log_line(&self) -> Option<String> {
+        self.next_event().map(|event| crate::server::describe(&event))
+    }
+
     /// As [`Service::join`].
     ///
     /// # Errors

@@ -107,10 +107,9 @@ impl<N: Operated> Mounted<N> {
     pub(crate) fn log_events(&self) {
         let me = self.node.health().node;
         let mut last = String::new();
-        while let Some(event) = self.node.next_event() {
+        while let Some(line) = self.node.next_log_line() {
             // Skip consecutive duplicates. A peer that we reject keeps retrying, and would flood the log with
             // the same line.
-            let line = describe(&event);
             if line != last {
                 log_node::<N>(me, &line);
                 last = line;
@@ -125,7 +124,7 @@ impl<N: fmt::Debug> fmt::Debug for Mounted<N> {
     }
 }
 
-fn describe(event: &Event) -> String {
+pub(crate) fn describe(event: &Event) -> String {
     match event {
         Event::Registering => "is new: the first start of a cluster needs every node".to_owned(),
         Event::Raft(Notice::Joining { store }) => {
@@ -150,16 +149,6 @@ fn describe(event: &Event) -> String {
             format!("reaches node {} only with short messages: check the MTU of the path", peer.0)
         }
         Event::NeedsOperator { description, .. } => format!("needs an operator: {description}"),
-        Event::StepFailed { description, .. } => format!("a step has failed: {description}"),
-        Event::ArchiveNearlyFull { bytes, max_bytes, .. } => format!(
-            "will soon reject new sagas: the archive has {bytes} of {max_bytes} bytes. Raise max_archive_bytes, or shorten \
-             the retention"
-        ),
-        Event::ArchiveFull { bytes, max_bytes, .. } => format!(
-            "rejects new sagas: the archive has {bytes} of {max_bytes} bytes. Raise max_archive_bytes, or shorten the retention"
-        ),
-        Event::YieldDeferred { description, .. } => description.clone(),
-        Event::SagasHeld => HOLD.to_owned(),
         other => format!("{other:?}"),
     }
 }

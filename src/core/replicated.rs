@@ -272,6 +272,12 @@ pub use codec::Encoded;
 pub use config::{Config, ConfigError, Member};
 pub use halt::Halt;
 pub use health::Condition;
-pub use message::{Message, Operation, PageOffset, Rules, SessionLimits};
+pub use message::{Message, Operation, Rules, SessionLimits};
 pub use replica::Replica;
 pub use state_machine::{ActiveLevel, Data, PartOf, StateMachine};
+
+/// Not part of the public API: see `internal/hidden.rs`.
+pub(crate) mod hidden {
+    pub use super::message::PageOffset;
+}
+pub(crate) use hidden::*;

@@ -64,6 +64,8 @@
 mod definition;
 mod encoded;
 mod error;
+#[cfg(feature = "raft")]
+mod event;
 mod failures;
 #[cfg(feature = "saga-json")]
 mod json;
@@ -103,6 +105,8 @@ pub use crate::saga::{Cause, Policy, Resolution};
 pub use crate::time::Delay;
 pub use definition::Saga;
 pub use error::Error;
+#[cfg(feature = "raft")]
+pub use event::Event;
 pub use failures::StepStatistics;
 pub use report::{Report, StepReport, StepStatus};
 pub use setup::Setup;
@@ -115,7 +119,7 @@ use setup::Running;
 use workers::Workers;
 
 /// The future result of a request to [`Sagas`]: `.await` it, or block with `.wait()`.
-pub type Reply<T> = crate::driver::adapter::reply::Reply<T, Error>;
+pub type Reply<T> = crate::driver::adapter::reply::ReplyFuture<T, Error>;
 
 /// An input, a result or a signal. Implemented for every type that serde can write and read.
 pub trait Value: Serialize + DeserializeOwned + Send + 'static {}
@@ -135,7 +139,7 @@ struct Owner {
 
 struct Node {
     #[cfg(feature = "raft")]
-    cluster: super::service::Cluster,
+    cluster: super::service::ClusterHandle<Event>,
     running: Running,
     requests: Arc<Requests>,
     workers: Arc<Workers>,
@@ -400,7 +404,7 @@ impl Sagas {
     /// The members, the readiness and the events of this node, for operators and probes.
     #[cfg(feature = "raft")]
     #[must_use]
-    pub fn cluster(&self) -> &super::service::Cluster {
+    pub fn cluster(&self) -> &super::service::ClusterHandle<Event> {
         &self.0.cluster
     }
 

@@ -144,12 +144,36 @@ impl Operated for Sagas {
         Ok(page.collect())
     }
 
+    /// Skips the events that only sagas report.
     fn next_event(&self) -> Option<Event> {
-        self.cluster().next_event()
+        std::iter::from_fn(|| self.cluster().next_event()).find_map(|event| event.to_service_event())
+    }
+
+    fn next_log_line(&self) -> Option<String> {
+        self.cluster().next_event().map(|event| describe(&event))
     }
 
     fn join(&self) -> Result<(), NodeError> {
         self.join()
+    }
+}
+
+fn describe(event: &sagas::Event) -> String {
+    if let Some(event) = event.to_service_event() {
+        return crate::server::describe(&event);
+    }
+    match event {
+        sagas::Event::StepFailed { description, .. } => format!("a step has failed: {description}"),
+        sagas::Event::ArchiveNearlyFull { bytes, max_bytes, .. } => format!(
+            "will soon reject new sagas: the archive has {bytes} of {max_bytes} bytes. Raise max_archive_bytes, or shorten \
+             the retention"
+        ),
+        sagas::Event::ArchiveFull { bytes, max_bytes, .. } => format!(
+            "rejects new sagas: the archive has {bytes} of {max_bytes} bytes. Raise max_archive_bytes, or shorten the retention"
+        ),
+        sagas::Event::YieldDeferred { description, .. } => description.clone(),
+        sagas::Event::SagasHeld => crate::server::HOLD.to_owned(),
+        other => format!("{other:?}"),
     }
 }
 

@@ -28,10 +28,16 @@ use crate::machine::{Capabilities, Context, Input, InputOf, Machine};
 use crate::shared::Shared;
 use crate::versions::{ANNOUNCEMENTS, OTHER_STORES, WRITE_OFFS};
 
-pub use api::{Notice, Refusal, Request, Timer};
+pub use api::{Notice, Refusal, Request};
 pub(super) use recovery::read_reserved_number;
 pub use recovery::{Cell, Entry, RESERVED};
 pub use write_off::WriteOff;
+
+/// Not part of the public API: see `internal/hidden.rs`.
+pub(crate) mod hidden {
+    pub use super::api::Timer;
+}
+pub(crate) use hidden::*;
 
 /// Coordinates any number of transactions. See [the module](crate::commit).
 #[doc(alias = "two-phase commit")]

@@ -3,7 +3,7 @@
 //! # Start here
 //! Run a [`Leader`], 2F+1 [`Acceptor`]s, and a [`ResourceManager`] beside each database. Send
 //! [`leader::Request::Begin`], and wait for [`leader::Notice::Decided`]. [One transaction](#one-transaction)
-//! shows the steps. The leader that begins a transaction is called its *coordinator*. [`Message`], and each
+//! shows the steps. The leader that begins a transaction is called its *coordinator*. The messages, and each
 //! `Cell`, `Entry` and `Timer` are internal: an event loop passes them on and stores them without looking
 //! inside.
 //!
@@ -26,11 +26,11 @@
 //! [two-phase commit](crate::commit) is implemented separately.
 //!
 //! # The normal case
-//! 1. A leader asks the resource managers to [prepare](Message::Prepare).
-//! 2. Each resource manager sends its [vote](Message::Vote) to the acceptors. This is phase 2a of ballot 0 in its
+//! 1. A leader asks the resource managers to prepare.
+//! 2. Each resource manager sends its vote to the acceptors. This is phase 2a of ballot 0 in its
 //!    instance.
 //! 3. An acceptor that has all votes, or one no, persists all instances as one record and reports them in one
-//!    [message](Message::Phase2b).
+//!    message.
 //! 4. The leader decides once a majority has reported each vote, or one no.
 //!
 //! With N resource managers and [F+1 acceptors asked at first](Config::initial_acceptors), that makes N +
@@ -68,11 +68,11 @@
 //! that it has not reported yet, which is safe because no other node has counted them.
 //!
 //! # When a transaction is forgotten
-//! An acceptor forgets a transaction when a leader [tells it to](Message::Forget). For an abort that happens
+//! An acceptor forgets a transaction when a leader tells it to. For an abort that happens
 //! immediately, and for a commit once every resource manager that voted yes has acknowledged it. The acceptor
 //! remembers for ever that the transaction is *finished*, so a delayed vote or ballot cannot begin it again.
 //! Finished numbers are stored as ranges, so the space they need depends only on the number of gaps
-//! ([`Config::max_gaps`]).
+//! (at most 64 for each coordinator).
 //!
 //! A resource manager that is in doubt about a finished transaction is told that it aborted. It cannot have
 //! committed, because a commit is not forgotten until this resource manager has acknowledged it.
@@ -178,4 +178,8 @@ pub use ballot::{Accepted, Ballot, Instances, Votes};
 pub use config::{Config, ConfigError, Member, Role};
 pub use leader::Leader;
 pub use manager::ResourceManager;
-pub use message::Message;
+
+/// Not part of the public API: see `internal/hidden.rs`.
+pub(crate) mod hidden {
+    pub use super::message::Message;
+}

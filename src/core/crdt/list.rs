@@ -135,7 +135,7 @@ pub struct ItemId(pub(super) Dot);
 ///
 /// | what | value |
 /// |---|---|
-/// | a collection begins | after `collect_after_events` (4,096) events and removed entries; an insertion is two events |
+/// | a collection begins | after 4,096 events and removed entries; an insertion is two events |
 /// | garbage under load | it keeps growing until every member has replied to a collection. A member that only reads is asked once per `sync_interval` |
 /// | garbage at rest | what arose since the last collection, and chains of up to 16 positions on which an item depends |
 /// | changes remembered for short patches | about 400; fewer if they remove many items. `save` retains only so many that its output grows by at most 1/32 |

@@ -72,7 +72,7 @@
 //!
 //! | garbage | is removed | what remains |
 //! |---|---|---|
-//! | tombstones | after [`Config::collect_after_events`] | those of two-phase sets; one in each nested set or map; [some of lists](super::List#tombstones) |
+//! | tombstones | after 4,096 events | those of two-phase sets; one in each nested set or map; [some of lists](super::List#tombstones) |
 //! | epochs in the causal context, 32 bytes each | after [`Config::prune_after_epochs`] runs of their node | those that wrote an entry which still exists; the [ends](#backups) of the latest others |
 //! | the entries of these epochs in counters | at the same time, which [many such entries](Config::ADAPTIVE_PRUNING) bring forward | one for each node |
 //!
@@ -187,15 +187,22 @@ use crate::shared::Shared;
 use crate::time::Delay;
 use crate::versions::{CHUNKS, EPOCH_ENDS, HOLDERS, RUNS, SEALS, SHAPES, SHORT_DIGESTS};
 
-pub use api::{Changes, Message, Notice, Purpose, Request, Timer};
+pub use api::{Changes, Notice, Request};
 pub use config::{Config, Incarnation};
 pub use digest::Digest;
-pub use ends::EpochEnds;
-pub use members::Membership;
-pub use prune::{Generation, Snapshot};
+pub use prune::Snapshot;
 pub use recovery::{Cell, STATE};
-pub use short::ShortMessage;
-pub use transfer::TransferMessage;
+
+/// Not part of the public API: see `internal/hidden.rs`.
+pub(crate) mod hidden {
+    pub use super::api::{Message, Purpose, Timer};
+    pub use super::ends::EpochEnds;
+    pub use super::members::Membership;
+    pub use super::prune::Generation;
+    pub use super::short::ShortMessage;
+    pub use super::transfer::TransferMessage;
+}
+pub(crate) use hidden::*;
 
 /// One replica of a CRDT of type `S`, and its exchange with the others. See the [module](self).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -124,11 +124,17 @@ use crate::time::{Delay, Time, nanos};
 use crate::versions::SAGA_LEVEL;
 
 pub use api::{Call, Command, Filter, HoldAction, Notice, Refusal, Remedy, Request, Returned};
-pub use block::SagaBlock;
 pub use config::{Config, MAX_KEY_BYTES, MAX_NAME_BYTES, Member};
 pub use plan::{CallRate, ItemOrder, Plan, PlanStep, StepCondition, Work};
 pub use recovery::{Cell, Entry};
-pub use state::{Event, Outline, Status, StepState, Workflow};
+pub use state::{Outline, Status, StepState, Workflow};
+
+/// Not part of the public API: see `internal/hidden.rs`.
+pub(crate) mod hidden {
+    pub use super::block::SagaBlock;
+    pub use super::state::Event;
+}
+pub(crate) use hidden::*;
 
 use archive::{Archive, ArchivePressure};
 use clock::Clock;

@@ -1,10 +1,11 @@
 //! Participants that prepare one after the other.
 
-use quorate::commit::coordinator::{Request, Timer};
+use quorate::commit::coordinator::Request;
 use quorate::commit::{Message, Mode, Outcome};
 use quorate::either::Either;
 use quorate::id::RequestId;
 use quorate::machine::{Capabilities, Machine};
+use quorate_core::internal::hidden::coordinator::Timer;
 
 use crate::bench::{Bench, C, Site, n, tx};
 

@@ -55,7 +55,7 @@ fn write(fixture: &Fixture) {
     let network = Network::new();
     let replicas: [Replica; 2] = REPLICAS.map(|me| {
         let mut setup = setup(&network, me);
-        setup.config.max_log_entries = 2;
+        setup.config.set_max_log_entries(2);
         setup.open(fixture.store(me)).unwrap()
     });
     let stops = ["Bern", "Thun", "Chur", "Zug"].map(push);

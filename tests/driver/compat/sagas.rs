@@ -240,7 +240,7 @@ fn write(fixture: &Fixture, deployment: Deployment) {
 
 fn write_with_block(fixture: &Fixture, deployment: Deployment) {
     let shop = Shop::open(fixture, deployment, |setup, directory| {
-        setup.config.sagas_per_block = 2;
+        setup.config.set_sagas_per_block(2);
         setup.create(directory).unwrap();
     });
     if let Deployment::ThreeNodes = deployment {
@@ -290,7 +290,7 @@ fn assert_sagas_finish(fixture: &Fixture, deployment: Deployment) {
 
 fn assert_sagas_finish_with_block(fixture: &Fixture, deployment: Deployment) {
     // The two ended sagas do not fill a block of three, so only the release can have archived them.
-    let shop = Shop::open(fixture, deployment, |setup, _| setup.config.sagas_per_block = 3);
+    let shop = Shop::open(fixture, deployment, |setup, _| setup.config.set_sagas_per_block(3));
     let stored_bytes =
         eventually("the stored block", || Some(shop.archive_bytes()).filter(|bytes| *bytes > 0));
     finish_orders(&shop);

@@ -88,7 +88,7 @@ fn setups(order: &Saga<u32>, cluster: u64, size: u64) -> Vec<Setup> {
         let mut setup = Setup::new().with(order).replicated(ClusterId(cluster), me, addresses.clone());
         setup.options.listener = Some(listener);
         setup.request_timeout = HOUR;
-        setup.config.sagas_per_block = 8;
+        setup.config.set_sagas_per_block(8);
         // The new store then begins with a snapshot of several chunks.
         setup.raft.as_mut().unwrap().max_chunk_bytes = 1024;
         setup

@@ -1,13 +1,14 @@
 //! Rolling upgrades: the version and the level are the highest ones that all members support, and no peer receives more than it can read.
 
 use quorate::id::{GroupId, NodeId};
+use quorate::internal::hidden::replicated::PageOffset;
 use quorate::internal::replicated::back_up_unread;
 use quorate::internal::replicated::{ASK_LEVEL, CAPABILITIES, Content, Letter, Parcels};
 use quorate::internal::versions::{DISPUTES, LEVEL_1, LEVEL_2, PAGES, ROOM, VERSION_REPLY};
 use quorate::machine::{Capabilities, Machine};
 use quorate::raft::{EntryPayload, Index, LOG, MemberChange, Position, Status, Term};
 use quorate::replicated::backup::BackupFault;
-use quorate::replicated::{Cause, Error, Halt, Message, Operation, PageOffset, Rules, SessionId};
+use quorate::replicated::{Cause, Error, Halt, Message, Operation, Rules, SessionId};
 
 use super::group::{ELECTION, Group, INTERVAL, LEADER, SECOND, THIRD};
 use super::{Command, Entry, Notice, RaftMessage, Replica, Request, ms};

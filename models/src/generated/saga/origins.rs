@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use quorate::id::{NodeId, RequestId};
 use quorate::internal::gateway::{Failure, Fallback, Gateway, Message, Request, Timer, Verdict};
+use quorate::internal::hidden;
 use quorate::machine::{Capabilities, Machine};
-use quorate::on_raft;
 use quorate::raft;
 use quorate::saga::workflow::{Command, Filter, Notice, Refusal, Remedy, Returned, Status};
 use quorate::saga::{SagaId, Version};
@@ -261,7 +261,7 @@ fn requests_wait_for_a_leader(random: &mut Dice, follower: NodeId) {
     let mut group = plain_group();
     start_and_wait(&mut group, follower, 0);
     start_and_wait(&mut group, follower, 0);
-    group.cluster.fire(follower, Timer::Replica(on_raft::Timer::Raft(raft::Timer::Election)));
+    group.cluster.fire(follower, Timer::Replica(hidden::on_raft::Timer::Raft(raft::Timer::Election)));
     group.cluster.network.clear();
     let command = group.start_command(0);
     let id = group.submit(follower, command);

@@ -23,8 +23,15 @@ use crate::machine::{Capabilities, Context, Input, InputOf, Machine, Never};
 use crate::shared::Shared;
 use crate::versions::OTHER_STORES;
 
-pub use api::{Notice, Timer};
-pub use recovery::{Cell, Entry, FINISHED, FinishedTransactions};
+pub use api::Notice;
+pub use recovery::FINISHED;
+
+/// Not part of the public API: see `internal/hidden.rs`.
+pub(crate) mod hidden {
+    pub use super::api::Timer;
+    pub use super::recovery::{Cell, Entry, FinishedTransactions};
+}
+pub(crate) use hidden::*;
 
 use table::Origin;
 
@@ -207,7 +214,7 @@ impl<W: Payload> Acceptor<W> {
         self.live
     }
 
-    /// The number of live transactions without a message since [`Timer::Idle`] last expired.
+    /// The number of live transactions without a message since `Timer::Idle` last expired.
     #[must_use]
     pub fn idle(&self) -> usize {
         self.ballots().filter(|(_, ballots)| ballots.idle).count()

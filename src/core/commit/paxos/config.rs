@@ -6,7 +6,7 @@ use core::time::Duration;
 use crate::commit::config::Config as Common;
 use crate::commit::{Rejection, TxId};
 pub use crate::config::ConfigError;
-use crate::config::require;
+use crate::config::{require, tuning};
 use crate::id::NodeId;
 use crate::quorum::{MAX_NODES, majority};
 use crate::time::Delay;
@@ -43,13 +43,22 @@ pub struct Config {
     pub idle_timeout: Delay,
     /// The most spans of finished numbers that an acceptor stores for each coordinator. Beyond it, the lowest are
     /// merged into the low watermark, and the acceptor accepts no new transaction in the gaps below it.
-    pub max_gaps: usize,
+    #[cfg_attr(feature = "serde", serde(default = "max_gaps"))]
+    pub(crate) max_gaps: usize,
+}
+
+tuning!(Config {
+    max_gaps / set_max_gaps: usize,
+});
+
+const fn max_gaps() -> usize {
+    64
 }
 
 impl Config {
     /// A configuration with these leaders, acceptors and resource managers. Timing and limits are those of [two-phase
     /// commit](Common::new). Votes go to all acceptors at first, `ballot_timeout` is 1 to 3 s, `idle_timeout` 10 to 15
-    /// s, `max_gaps` 64.
+    /// s.
     #[must_use]
     pub fn new(
         cluster: crate::id::ClusterId,
@@ -69,7 +78,7 @@ impl Config {
             acceptors,
             ballot_timeout: Delay::between(Duration::from_secs(1), Duration::from_secs(3)),
             idle_timeout: Delay::between(Duration::from_secs(10), Duration::from_secs(15)),
-            max_gaps: 64,
+            max_gaps: max_gaps(),
         }
     }
 

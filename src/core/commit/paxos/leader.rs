@@ -30,7 +30,13 @@ use crate::shared::Shared;
 use crate::versions::OTHER_STORES;
 
 pub use crate::commit::coordinator::Refusal;
-pub use api::{Notice, Request, Timer};
+pub use api::{Notice, Request};
+
+/// Not part of the public API: see `internal/hidden.rs`.
+pub(crate) mod hidden {
+    pub use super::api::Timer;
+}
+pub(crate) use hidden::*;
 
 /// A leader for any number of transactions: its own, and those of failed leaders. See [the
 /// module](crate::commit::paxos).
@@ -345,7 +351,7 @@ impl<W: Payload> Leader<W> {
         self.transactions.len()
     }
 
-    /// The number of transactions that have waited for an answer since [`Timer::Resend`] last expired.
+    /// The number of transactions that have waited for an answer since `Timer::Resend` last expired.
     #[must_use]
     pub fn unanswered(&self) -> usize {
         self.transactions.iter().filter(|transaction| transaction.unanswered).count()
