@@ -5,6 +5,9 @@
 //! A node that overflows is split. Nodes are never merged, and are only removed once they are empty. The height
 //! still grows only with the logarithm of the number of insertions (Sen and Tarjan, "Deletion without rebalancing
 //! in multiway search trees").
+//!
+//! A step often cancels a timer and then sets one with an adjacent name, such as that of a saga's next step. So
+//! each node remembers where its last search ended, and the next search starts there.
 
 use alloc::vec::Vec;
 use core::{mem, slice};
@@ -23,8 +26,27 @@ pub(super) struct TimerTree<T> {
 /// Invariant: the elements are sorted by name, without duplicates.
 #[derive(Clone)]
 enum TimerNode<T> {
-    Leaf(Vec<(T, Time)>),
-    Branch(Vec<TimerSubtree<T>>),
+    Leaf(Vec<(T, Time)>, Finger),
+    Branch(Vec<TimerSubtree<T>>, Finger),
+}
+
+/// The position at which the last search of a node ended. Any value is valid, because a search compares the
+/// names on both sides of it.
+#[derive(Clone, Copy)]
+struct Finger(usize);
+
+impl Finger {
+    /// As `partition_point` of a slice, but takes only two comparisons if the result is the same as last time.
+    #[inline]
+    fn partition_point<E>(&mut self, elements: &[E], is_before: impl Fn(&E) -> bool) -> usize {
+        let (lower, upper) = elements.split_at(self.0.min(elements.len()));
+        self.0 = match (lower, upper) {
+            (_, [next, rest @ ..]) if is_before(next) => lower.len() + 1 + rest.partition_point(is_before),
+            ([rest @ .., previous], _) if !is_before(previous) => rest.partition_point(is_before),
+            _ => lower.len(),
+        };
+        self.0
+    }
 }
 
 /// A child of a branch. Invariant: it has at least one timer.
@@ -55,8 +77,8 @@ impl<T: Copy + Ord> TimerTree<T> {
         }
         if self.root.len() > NODE_MAX {
             let upper = self.root.split();
-            let lower = TimerSubtree::of(mem::replace(&mut self.root, TimerNode::Leaf(Vec::new())));
-            self.root = TimerNode::Branch(lower.into_iter().chain(upper).collect());
+            let lower = TimerSubtree::of(mem::replace(&mut self.root, TimerNode::EMPTY));
+            self.root = TimerNode::Branch(lower.into_iter().chain(upper).collect(), Finger(0));
         }
     }
 
@@ -78,25 +100,30 @@ impl<T: Copy + Ord> TimerTree<T> {
 
 impl<T: Copy + Ord> FromIterator<(T, Time)> for TimerTree<T> {
     fn from_iter<I: IntoIterator<Item = (T, Time)>>(timers: I) -> Self {
-        let mut tree = Self { root: TimerNode::Leaf(Vec::new()), len: 0 };
+        let mut tree = Self { root: TimerNode::EMPTY, len: 0 };
         timers.into_iter().for_each(|(timer, due)| tree.set(timer, due));
         tree
     }
 }
 
 impl<T: Copy + Ord> TimerNode<T> {
+    const EMPTY: Self = Self::Leaf(Vec::new(), Finger(0));
+
     /// Returns the due time that was replaced. The caller splits this node if it has overflowed.
     fn set(&mut self, timer: T, due: Time) -> Option<Time> {
         match self {
-            Self::Leaf(timers) => match timers.binary_search_by(|(name, _)| name.cmp(&timer)) {
-                Ok(at) => Some(mem::replace(&mut timers[at].1, due)),
-                Err(at) => {
-                    timers.insert(at, (timer, due));
-                    None
+            Self::Leaf(timers, finger) => {
+                let at = finger.partition_point(timers, |(name, _)| *name < timer);
+                match timers.get_mut(at) {
+                    Some((name, known)) if *name == timer => Some(mem::replace(known, due)),
+                    _ => {
+                        timers.insert(at, (timer, due));
+                        None
+                    }
                 }
-            },
-            Self::Branch(children) => {
-                let at = child_for(children, timer);
+            }
+            Self::Branch(children, finger) => {
+                let at = child_for(children, finger, timer);
                 let child = &mut children[at];
                 let replaced = child.node.set(timer, due);
                 if replaced == Some(child.next_due) {
@@ -117,12 +144,12 @@ impl<T: Copy + Ord> TimerNode<T> {
     /// Returns the due time of the timer, if it was set. The caller removes this node if it is now empty.
     fn cancel(&mut self, timer: T) -> Option<Time> {
         match self {
-            Self::Leaf(timers) => {
-                let at = timers.binary_search_by(|(name, _)| name.cmp(&timer)).ok()?;
-                Some(timers.remove(at).1)
+            Self::Leaf(timers, finger) => {
+                let at = finger.partition_point(timers, |(name, _)| *name < timer);
+                (timers.get(at)?.0 == timer).then(|| timers.remove(at).1)
             }
-            Self::Branch(children) => {
-                let at = child_for(children, timer);
+            Self::Branch(children, finger) => {
+                let at = child_for(children, finger, timer);
                 let child = &mut children[at];
                 let due = child.node.cancel(timer)?;
                 if child.node.len() == 0 {
@@ -137,8 +164,8 @@ impl<T: Copy + Ord> TimerNode<T> {
 
     fn len(&self) -> usize {
         match self {
-            Self::Leaf(timers) => timers.len(),
-            Self::Branch(children) => children.len(),
+            Self::Leaf(timers, _) => timers.len(),
+            Self::Branch(children, _) => children.len(),
         }
     }
 
@@ -146,24 +173,24 @@ impl<T: Copy + Ord> TimerNode<T> {
     #[cold]
     fn split(&mut self) -> Option<TimerSubtree<T>> {
         TimerSubtree::of(match self {
-            Self::Leaf(timers) => Self::Leaf(timers.split_off(timers.len() / 2)),
-            Self::Branch(children) => Self::Branch(children.split_off(children.len() / 2)),
+            Self::Leaf(timers, _) => Self::Leaf(timers.split_off(timers.len() / 2), Finger(0)),
+            Self::Branch(children, _) => Self::Branch(children.split_off(children.len() / 2), Finger(0)),
         })
     }
 
     fn next_due(&self) -> Option<Time> {
         match self {
-            Self::Leaf(timers) => timers.iter().map(|(_, due)| *due).min(),
-            Self::Branch(children) => children.iter().map(|child| child.next_due).min(),
+            Self::Leaf(timers, _) => timers.iter().map(|(_, due)| *due).min(),
+            Self::Branch(children, _) => children.iter().map(|child| child.next_due).min(),
         }
     }
 
     fn earliest(&self, wanted: &dyn Fn(T) -> bool) -> Option<(Time, T)> {
         match self {
-            Self::Leaf(timers) => {
+            Self::Leaf(timers, _) => {
                 timers.iter().filter(|(timer, _)| wanted(*timer)).map(|(timer, due)| (*due, *timer)).min()
             }
-            Self::Branch(children) => {
+            Self::Branch(children, _) => {
                 // Search the child with the earliest timer first. If that timer is wanted, no other child can
                 // beat it, and the loop skips them all.
                 let (first, child) = children.iter().enumerate().min_by_key(|(_, child)| child.next_due)?;
@@ -181,16 +208,17 @@ impl<T: Copy + Ord> TimerNode<T> {
 }
 
 /// The position of the child in which `timer` belongs.
-fn child_for<T: Copy + Ord>(children: &[TimerSubtree<T>], timer: T) -> usize {
-    children[1..].partition_point(|child| child.from <= timer)
+#[inline]
+fn child_for<T: Copy + Ord>(children: &[TimerSubtree<T>], finger: &mut Finger, timer: T) -> usize {
+    finger.partition_point(&children[1..], |child| child.from <= timer)
 }
 
 impl<T: Copy + Ord> TimerSubtree<T> {
     /// `None` if `node` is empty.
     fn of(node: TimerNode<T>) -> Option<Self> {
         let from = match &node {
-            TimerNode::Leaf(timers) => timers.first()?.0,
-            TimerNode::Branch(children) => children.first()?.from,
+            TimerNode::Leaf(timers, _) => timers.first()?.0,
+            TimerNode::Branch(children, _) => children.first()?.from,
         };
         Some(Self { from, next_due: node.next_due()?, node })
     }
@@ -219,12 +247,12 @@ impl<'a, T> ByName<'a, T> {
     fn enter_next_leaf(&mut self) {
         while let Some(node) = self.later.pop() {
             match node {
-                TimerNode::Leaf(timers) => {
+                TimerNode::Leaf(timers, _) => {
                     self.leaf = timers.iter();
                     self.later_len -= timers.len();
                     return;
                 }
-                TimerNode::Branch(children) => {
+                TimerNode::Branch(children, _) => {
                     self.later.extend(children.iter().rev().map(|child| &child.node));
                 }
             }
@@ -254,6 +282,16 @@ impl<T> ExactSizeIterator for ByName<'_, T> {}
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_search_has_the_same_result_from_any_finger() {
+        for length in 0..8 {
+            let elements = Vec::from_iter(0..length);
+            for (wanted, start) in (0..=length).flat_map(|wanted| (0..10).map(move |start| (wanted, start))) {
+                assert_eq!(Finger(start).partition_point(&elements, |element| *element < wanted), wanted);
+            }
+        }
+    }
 
     #[test]
     fn the_earliest_wanted_timer_is_found_behind_unwanted_ones() {
