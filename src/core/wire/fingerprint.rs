@@ -6,7 +6,6 @@
 //! also report false errors, because a `HashMap` or `HashSet` changes its order when it is decoded. So the
 //! hash ignores the order within sequences and maps, which no decoder gets wrong.
 
-use alloc::boxed::Box;
 use core::fmt::Error;
 
 use serde::ser::{self, Serialize};
@@ -24,8 +23,8 @@ pub(super) fn of_layout<T: Serialize + ?Sized>(value: &T) -> Option<u64> {
     value.serialize(Place::<true>::at(0)).ok()
 }
 
-/// From this length on, a sequence computes its [`ByteHashes`].
-const LONG_SEQUENCE: usize = 512;
+/// From this length on, a collection computes its [`ByteHashes`].
+const LONG_SEQUENCE: usize = 320;
 
 /// The hash of each `u8` as an element of one sequence. Serde passes a `Vec<u8>` byte by byte, and hashing
 /// each byte would take longer than decoding it.
@@ -67,6 +66,23 @@ impl<const LAYOUT: bool> Place<'_, LAYOUT> {
         Ok(hash(bytes, self.path ^ kind))
     }
 
+    /// The sum of the hashes of a sequence's `elements`, which all have this path.
+    #[inline]
+    fn sum(self, mut elements: impl Iterator<Item: Serialize>) -> Result<u64, Error> {
+        elements.try_fold(0_u64, |sum, element| Ok(sum.wrapping_add(element.serialize(self)?)))
+    }
+
+    /// As [`sum`](Self::sum), with [`ByteHashes`]. This is not inlined, so that the table takes no space on the
+    /// stack at each level of a recursive value.
+    #[inline(never)]
+    fn sum_with_table(self, elements: impl Iterator<Item: Serialize>) -> Result<u64, Error> {
+        let mut hashes = [0; 256];
+        for (byte, hash) in hashes.iter_mut().enumerate() {
+            *hash = byte.to_le_bytes()[0].serialize(Self::at(self.path))?;
+        }
+        Place::<LAYOUT> { path: self.path, bytes: Some(&hashes) }.sum(elements)
+    }
+
     #[inline]
     const fn parts(self) -> Result<Parts<LAYOUT>, Error> {
         Ok(Parts { place: Place::at(self.path), key: Place::at(self.path), sum: 0 })
@@ -88,7 +104,7 @@ macro_rules! numbers {
 impl<const LAYOUT: bool> ser::Serializer for Place<'_, LAYOUT> {
     type Ok = u64;
     type Error = Error;
-    type SerializeSeq = Elements<LAYOUT>;
+    type SerializeSeq = Parts<LAYOUT>;
     type SerializeTuple = Parts<LAYOUT>;
     type SerializeTupleStruct = Parts<LAYOUT>;
     type SerializeTupleVariant = Parts<LAYOUT>;
@@ -164,10 +180,18 @@ impl<const LAYOUT: bool> ser::Serializer for Place<'_, LAYOUT> {
         value.serialize(self.enter_variant(name, index, variant))
     }
 
-    fn serialize_seq(self, length: Option<usize>) -> Result<Elements<LAYOUT>, Error> {
-        let parts = self.enter("[]").parts()?;
-        let bytes = if length >= Some(LONG_SEQUENCE) { Some(parts.byte_hashes()?) } else { None };
-        Ok(Elements { parts, bytes })
+    fn serialize_seq(self, _: Option<usize>) -> Result<Parts<LAYOUT>, Error> {
+        self.enter("[]").parts()
+    }
+
+    // Slices and the standard collections call this. With the whole loop here, the sum stays in a register.
+    #[inline]
+    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, elements: I) -> Result<u64, Error> {
+        let parts = self.serialize_seq(None)?;
+        let elements = elements.into_iter();
+        let is_long = elements.size_hint().0 >= LONG_SEQUENCE;
+        let sum = if is_long { parts.place.sum_with_table(elements) } else { parts.place.sum(elements) }?;
+        Parts { sum, ..parts }.finish()
     }
 
     fn serialize_tuple(self, _: usize) -> Result<Parts<LAYOUT>, Error> {
@@ -236,14 +260,6 @@ impl<const LAYOUT: bool> Parts<LAYOUT> {
         place.enter(name)
     }
 
-    fn byte_hashes(&self) -> Result<Box<ByteHashes>, Error> {
-        let mut hashes = Box::new([0; 256]);
-        for (hash, byte) in hashes.iter_mut().zip(0..=u8::MAX) {
-            *hash = byte.serialize(self.place)?;
-        }
-        Ok(hashes)
-    }
-
     #[inline]
     fn finish(self) -> Result<u64, Error> {
         self.place.leaf(8, &self.sum.to_le_bytes())
@@ -270,31 +286,12 @@ macro_rules! compounds {
 }
 
 compounds! {
+    SerializeSeq::serialize_element(parts) => parts.place;
     SerializeTuple::serialize_element(parts) => parts.next_place();
     SerializeTupleStruct::serialize_field(parts) => parts.next_place();
     SerializeTupleVariant::serialize_field(parts) => parts.next_place();
     SerializeStruct::serialize_field(parts, name) => parts.field_place(name);
     SerializeStructVariant::serialize_field(parts, name) => parts.field_place(name);
-}
-
-/// The parts of a sequence, which all have the same path.
-struct Elements<const LAYOUT: bool> {
-    parts: Parts<LAYOUT>,
-    bytes: Option<Box<ByteHashes>>,
-}
-
-impl<const LAYOUT: bool> ser::SerializeSeq for Elements<LAYOUT> {
-    type Ok = u64;
-    type Error = Error;
-
-    #[inline]
-    fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
-        self.parts.add(Place { path: self.parts.place.path, bytes: self.bytes.as_deref() }, value)
-    }
-
-    fn end(self) -> Result<u64, Error> {
-        self.parts.finish()
-    }
 }
 
 impl<const LAYOUT: bool> ser::SerializeMap for Parts<LAYOUT> {
@@ -312,5 +309,48 @@ impl<const LAYOUT: bool> ser::SerializeMap for Parts<LAYOUT> {
 
     fn end(self) -> Result<u64, Error> {
         self.finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec::Vec;
+
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// The layout hash of a sequence of unsigned numbers, straight from its definition.
+    fn plain_layout_hash(numbers: impl IntoIterator<Item = u128>) -> u64 {
+        let path = hash(b"[]", 0);
+        let hashes = numbers.into_iter().map(|number| hash(&number.to_le_bytes(), path ^ 1));
+        hash(&hashes.fold(0, u64::wrapping_add).to_le_bytes(), path ^ 8)
+    }
+
+    /// Passes its elements to `serialize_seq` one by one, and so never uses a table.
+    struct OneByOne<'a, T>(&'a [T]);
+
+    impl<T: Serialize> Serialize for OneByOne<'_, T> {
+        fn serialize<S: ser::Serializer>(&self, sink: S) -> Result<S::Ok, S::Error> {
+            let mut sequence = sink.serialize_seq(None)?;
+            self.0
+                .iter()
+                .try_for_each(|element| ser::SerializeSeq::serialize_element(&mut sequence, element))?;
+            ser::SerializeSeq::end(sequence)
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn the_table_of_bytes_changes_no_hash(bytes in vec(any::<u8>(), 0..2 * LONG_SEQUENCE), key: u64) {
+            let plain = plain_layout_hash(bytes.iter().map(|byte| u128::from(*byte)));
+            prop_assert_eq!(of_layout(&bytes), Some(plain));
+            prop_assert_eq!(of_layout(&(key, &bytes)), of_layout(&(key, OneByOne(&bytes))));
+            prop_assert_eq!(of(&(key, &bytes)), of(&(key, OneByOne(&bytes))));
+            // A byte below an element has another path than the table was computed for.
+            let nested: Vec<_> = bytes.iter().map(|byte| Some(*byte)).collect();
+            prop_assert_eq!(of_layout(&nested), of_layout(&OneByOne(&nested)));
+        }
     }
 }
