@@ -1,4 +1,4 @@
-//! The sagas of an orchestrator, by id.
+//! The sagas of an orchestrator or of a workflow engine, by id.
 //!
 //! A step concerns one saga, and looks it up about a dozen times. Among many sagas, a search of the tree for
 //! each look-up would cost more than the rest of the step. So the tree only maps ids to slots, and the table
@@ -9,6 +9,8 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::fmt;
 use core::hash::{Hash, Hasher};
+use core::mem;
+use core::ops::RangeBounds;
 
 use super::SagaId;
 
@@ -58,12 +60,19 @@ impl<S> SagaTable<S> {
         self.slots.get_mut(slot).map(|(_, saga)| saga)
     }
 
-    /// Adds or replaces a saga, and puts it in focus.
-    pub(super) fn insert(&mut self, id: SagaId, saga: S) {
+    pub(super) fn contains_key(&self, id: &SagaId) -> bool {
+        self.slot_of(*id).is_some()
+    }
+
+    /// Adds a saga, and puts it in focus. Returns the saga that it replaces.
+    pub(super) fn insert(&mut self, id: SagaId, saga: S) -> Option<S> {
         self.focus = *self.by_id.entry(id).or_insert(self.slots.len());
         match self.slots.get_mut(self.focus) {
-            Some((_, known)) => *known = saga,
-            None => self.slots.push((id, saga)),
+            Some((_, known)) => Some(mem::replace(known, saga)),
+            None => {
+                self.slots.push((id, saga));
+                None
+            }
         }
     }
 
@@ -88,6 +97,16 @@ impl<S> SagaTable<S> {
     /// The sagas, ascending by id.
     pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = (&SagaId, &S)> {
         self.by_id.iter().map(|(id, slot)| (id, &self.slots[*slot].1))
+    }
+
+    /// The sagas with an id in `ids`, ascending by id.
+    pub(super) fn range(&self, ids: impl RangeBounds<SagaId>) -> impl Iterator<Item = (&SagaId, &S)> {
+        self.by_id.range(ids).map(|(id, slot)| (id, &self.slots[*slot].1))
+    }
+
+    /// The sagas, ascending by id.
+    pub(super) fn values(&self) -> impl ExactSizeIterator<Item = &S> {
+        self.iter().map(|(_, saga)| saga)
     }
 
     /// The sagas, ascending by id.
@@ -131,15 +150,13 @@ mod tests {
             let random = turn.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(23) ^ (turn / 7);
             let id = SagaId(random % 13);
             match random / 13 % 6 {
-                0 | 1 => {
-                    table.insert(id, turn);
-                    map.insert(id, turn);
-                }
+                0 | 1 => assert_eq!(table.insert(id, turn), map.insert(id, turn)),
                 2 | 3 => assert_eq!(table.remove(&id), map.remove(&id)),
                 4 => table.focus(id),
                 _ => assert!(table.iter_mut().eq(map.iter_mut())),
             }
             assert!(table.iter().eq(map.iter()));
+            assert!(table.range(id..).eq(map.range(id..)));
             assert!((0..13).map(SagaId).all(|id| table.get(&id) == map.get(&id)));
         }
     }

@@ -215,6 +215,9 @@ impl Engine {
 
     /// The relatives for which the state of saga `id` may have consequences.
     pub(super) fn affected_relatives(&self, id: SagaId) -> Vec<SagaId> {
+        if self.families.is_empty() {
+            return Vec::new();
+        }
         let Some(saga) = self.sagas.get(&id).map(|saga| &saga.state) else { return Vec::new() };
         let has_ended = saga.ended_at.is_some();
         let parent = self.families.parent(id).filter(|_| has_ended || saga.is_finished());

@@ -89,6 +89,7 @@ impl Engine {
     /// Records all events that are due, queues the steps to call, and sets the saga's alarm. Returns whether it
     /// has recorded an event.
     fn advance_alone(&mut self, id: SagaId, cx: &mut impl Context<Self>) -> bool {
+        self.sagas.focus(id);
         let mut has_changed = false;
         let mut has_settled = false;
         while let Some(event) = self.next_event(id) {
@@ -183,6 +184,7 @@ impl Engine {
         while self.drain == Drain::NotRequested {
             let Some((lane, waiting)) = self.lanes.pop(self.config.max_calls, now) else { return };
             let Waiting { key: (id, step), .. } = waiting;
+            self.sagas.focus(id);
             if let Some(saga) = self.sagas.get_mut(&id) {
                 saga.queued.remove(step);
             }
@@ -242,6 +244,7 @@ impl Engine {
         now: WallTime,
         cx: &mut impl Context<Self>,
     ) {
+        self.sagas.focus(id);
         let Some((saga, plan)) = self.planned(id) else { return };
         // Accept only the answer to the step's current call. A late answer to an earlier call, for example
         // one from before a restart, must not finish this one.

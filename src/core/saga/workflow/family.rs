@@ -70,6 +70,11 @@ pub(super) struct Families {
 }
 
 impl Families {
+    /// Whether no saga has a child. Each step asks for relatives, and this is cheaper than a search.
+    pub(super) fn is_empty(&self) -> bool {
+        self.children.is_empty() && self.parents.is_empty()
+    }
+
     pub(super) fn link(&mut self, parent: ParentStep, child: SagaId) {
         self.children.insert(parent, child);
         self.parents.insert(child, parent);
@@ -97,7 +102,7 @@ impl Families {
 
     /// The steps of `parent` that have started their child.
     pub(super) fn started(&self, parent: SagaId) -> StepSet {
-        self.children(parent).map(|(step, _)| step).collect()
+        if self.is_empty() { StepSet::EMPTY } else { self.children(parent).map(|(step, _)| step).collect() }
     }
 
     /// The parent of `id`, its parent, and so on. A child has a higher id than its parent, so this ends.

@@ -35,7 +35,11 @@ impl CallQueue {
     }
 
     pub(super) fn first(&self, class: CallClass) -> Option<&Waiting> {
-        let ((found, ..), waiting) = self.calls.range((class, SagaId(0), 0)..).next()?;
+        // The very first call needs no search, and usually belongs to `class` or to a later one.
+        let ((found, ..), waiting) = match self.calls.first_key_value()? {
+            ((earlier, ..), _) if *earlier < class => self.calls.range((class, SagaId(0), 0)..).next()?,
+            first => first,
+        };
         (*found == class).then_some(waiting)
     }
 

@@ -295,12 +295,12 @@ impl Engine {
     ) -> Option<Canonicalized<Self, Entry>> {
         let mut durable = Self::recover(self.member(), disk, 0).ok()?;
         let mut machine = self.clone();
-        for saga in machine.sagas.values_mut().chain(durable.sagas.values_mut()) {
+        for (_, saga) in machine.sagas.iter_mut().chain(durable.sagas.iter_mut()) {
             simplify(Arc::make_mut(&mut saga.state));
         }
         let indices = machine.sagas.iter_mut().map(|(id, saga)| (*id, &mut saga.log_index));
         let index_offset = machine.journal.canonicalize(&durable.journal, indices)?;
-        let entries = durable.sagas.into_values().map(|saga| saga.state.entry()).collect();
+        let entries = durable.sagas.values().map(|saga| saga.state.entry()).collect();
         Some(Canonicalized { machine, entries, index_offset })
     }
 
@@ -310,7 +310,7 @@ impl Engine {
     /// The violated invariant: a bug in this crate.
     pub fn check(&self) -> Result<(), &'static str> {
         let mut running = 0;
-        for (id, Retained { state, alarm, queued, .. }) in &self.sagas {
+        for (id, Retained { state, alarm, queued, .. }) in self.sagas.iter() {
             if self.keys.get(&state.key) != Some(id) || *id >= self.next_id {
                 return Err("two sagas have the same key, or an id is out of range");
             }
@@ -429,7 +429,7 @@ impl Recover for Engine {
             return Err("the durable archive differs");
         }
         let durable = self.sagas.values().map(|saga| saga.state.durable());
-        let is_equal = twin.sagas.into_values().map(|saga| saga.state).eq(durable);
+        let is_equal = twin.sagas.values().map(|saga| Arc::clone(&saga.state)).eq(durable);
         if is_equal { Ok(()) } else { Err("the durable state of a saga differs") }
     }
 }
