@@ -22,6 +22,7 @@ mod walk;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use core::ops::{Deref, DerefMut};
 
 use super::DotStore;
 use super::kernel::{History, Part};
@@ -38,8 +39,13 @@ const CONFLICT: Hash = [0xff; 4];
 
 type Hash = [u8; 4];
 
+/// Every state and every check contains a shape, which is nearly always empty. The tree is boxed, because each
+/// message of anti-entropy is as large as a state, and is moved several times.
 #[derive(Clone, Default)]
-pub(super) struct Shape {
+pub(super) struct Shape(Option<Box<ShapeTree>>);
+
+#[derive(Clone, Default)]
+pub(super) struct ShapeTree {
     /// Each node follows its parent.
     nodes: Vec<Node>,
     /// The index of each node in `nodes`, by its parent and its label.
@@ -91,12 +97,30 @@ pub(super) enum Fit {
     Misread(&'static str),
 }
 
+impl Deref for Shape {
+    type Target = ShapeTree;
+
+    #[inline]
+    fn deref(&self) -> &ShapeTree {
+        static EMPTY: ShapeTree = ShapeTree { nodes: Vec::new(), children: BTreeMap::new() };
+        self.0.as_deref().unwrap_or(&EMPTY)
+    }
+}
+
+impl DerefMut for Shape {
+    #[inline]
+    fn deref_mut(&mut self) -> &mut ShapeTree {
+        self.0.get_or_insert_default()
+    }
+}
+
 impl Shape {
     /// The index of a node, which is added as given if it is missing.
     fn index_of(&mut self, node: Node) -> usize {
-        *self.children.entry((node.parent, node.label)).or_insert_with(|| {
-            self.nodes.push(node);
-            self.nodes.len() - 1
+        let ShapeTree { nodes, children } = &mut **self;
+        *children.entry((node.parent, node.label)).or_insert_with(|| {
+            nodes.push(node);
+            nodes.len() - 1
         })
     }
 

@@ -28,7 +28,8 @@ impl<S: DotStore> AntiEntropy<S> {
         if !self.is_full() {
             let before = self.log_end;
             self.join_decisions(&digest.decisions, cx);
-            self.join(from, &digest, changes.unpacked(), ends, cx);
+            changes.unpack();
+            self.join(from, &digest, changes, ends, cx);
             if self.log_end != before {
                 self.note_news(from, None);
             }

@@ -68,14 +68,12 @@ impl<S: DotStore> Changes<S> {
         self.parts().is_some_and(|(_, history)| history.check.0.is_none())
     }
 
-    fn checked(mut self, foreign: &Shape) -> Self {
+    fn add_check(&mut self, foreign: &Shape) {
         if let Self::State(snapshot) = self {
-            return Self::State(snapshot.checked(foreign));
-        }
-        if let Some((store, history)) = self.parts() {
+            snapshot.add_check(foreign);
+        } else if let Some((store, history)) = self.parts() {
             history.add_check(store, foreign);
         }
-        self
     }
 
     /// A packed copy, or `None` if packing is not worth it because the changes are small or have no list.
@@ -90,14 +88,13 @@ impl<S: DotStore> Changes<S> {
         }
     }
 
-    pub(super) fn unpacked(mut self) -> Self {
-        match &mut self {
+    pub(super) fn unpack(&mut self) {
+        match self {
             Self::Delta(delta) if delta.history.is_packed() => *delta = delta.unpacked(),
             Self::Patch(patch) => patch.rest.unpack(),
             Self::State(snapshot) => snapshot.state.unpack(),
             Self::None | Self::Delta(_) => {}
         }
-        self
     }
 }
 
@@ -108,15 +105,16 @@ impl<S: DotStore> Snapshot<S> {
     }
 
     pub(super) fn for_disk(&self) -> Self {
-        self.packed().unwrap_or_else(|| self.clone()).checked(&self.state.foreign.0)
+        let mut snapshot = self.packed().unwrap_or_else(|| self.clone());
+        snapshot.add_check(&self.state.foreign.0);
+        snapshot
     }
 
-    fn checked(mut self, foreign: &Shape) -> Self {
+    fn add_check(&mut self, foreign: &Shape) {
         self.state.history.add_check(&self.state.store, foreign);
         // A lineage is serialised as an event, which a replica of 0.1.4 would add to its digest. The receiver
         // can compute the lineage from `prunings`.
         self.state.lineage.0 = 0;
-        self
     }
 }
 
@@ -124,13 +122,24 @@ impl<S: DotStore> AntiEntropy<S> {
     /// The log entry for `changes`. It is packed only if the state has lists, because packing makes a
     /// copy.
     pub(super) fn entry_for_disk(&self, changes: &Changes<S>) -> Changes<S> {
-        let packed = self.has_lists.then(|| changes.packed()).flatten();
-        packed.unwrap_or_else(|| changes.clone()).checked(&self.state().foreign.0)
+        let mut entry = if self.has_lists
+            && let Some(packed) = changes.packed()
+        {
+            packed
+        } else {
+            changes.clone()
+        };
+        entry.add_check(&self.state().foreign.0);
+        entry
     }
 
     /// The form in which `changes` are sent to a peer.
-    pub(super) fn outgoing(&self, changes: Changes<S>) -> Changes<S> {
-        changes.packed().unwrap_or(changes).checked(&self.state().foreign.0)
+    pub(super) fn outgoing(&self, mut changes: Changes<S>) -> Changes<S> {
+        if let Some(packed) = changes.packed() {
+            changes = packed;
+        }
+        changes.add_check(&self.state().foreign.0);
+        changes
     }
 
     /// Removes the check from changes that were received or recovered. If our type would misread them,

@@ -247,7 +247,8 @@ where
             }
             replica.has_unchecked_records.0 |= !has_checked_state && changes.lacks_check();
             replica.take_check(&mut changes).map_err(RecoverError::ChangedType)?;
-            replica.restore(&changes.unpacked());
+            changes.unpack();
+            replica.restore(&changes);
             replica.log_end = index;
             replica.log_entries = replica.log_entries.saturating_add(1);
             Ok(())
