@@ -196,11 +196,15 @@ impl<Q> Table<Q> {
     }
 
     pub(in crate::replicated) fn get(&self, key: Key) -> Option<&Pending<Q>> {
-        self.requests.get(&key)
+        // Most look-ups are for the newest request, which a search of the tree would find last.
+        match self.requests.last_key_value()? {
+            (newest, request) if *newest == key => Some(request),
+            _ => self.requests.get(&key),
+        }
     }
 
     pub(in crate::replicated) fn get_mut(&mut self, key: Key) -> Option<&mut Pending<Q>> {
-        self.requests.get_mut(&key)
+        find_mut(&mut self.requests, key)
     }
 
     pub(in crate::replicated) fn insert(&mut self, pending: Pending<Q>) -> Key {
@@ -232,7 +236,7 @@ impl<Q> Table<Q> {
     }
 
     fn change_wait(&mut self, key: Key, wait: Wait) -> Option<&mut Pending<Q>> {
-        let pending = self.requests.get_mut(&key)?;
+        let pending = find_mut(&mut self.requests, key)?;
         match (pending.wait.is_unsent(), wait.is_unsent()) {
             (true, false) => self.under_way = self.under_way.plus(pending.load()),
             (false, true) => self.under_way = self.under_way.minus(pending.load()),
@@ -254,7 +258,29 @@ impl<Q> Table<Q> {
     }
 
     /// The first of [`waiting`](Self::waiting).
+    #[inline]
     pub(in crate::replicated) fn first(&self, from: Wait, upto: Wait) -> Option<(Wait, Key)> {
-        self.waiting(from, upto).next()
+        // Each step and each applied entry asks this. Usually all requests wait for the same kind of thing, so
+        // the two ends of the index give the answer without a search.
+        let &(lowest, key) = self.waits.first()?;
+        if lowest >= from {
+            return (lowest <= upto).then_some((lowest, key));
+        }
+        self.search_first(from, upto)
+    }
+
+    #[inline(never)]
+    fn search_first(&self, from: Wait, upto: Wait) -> Option<(Wait, Key)> {
+        let &(highest, _) = self.waits.last()?;
+        if highest < from { None } else { self.waiting(from, upto).next() }
+    }
+}
+
+/// Looks a request up as [`Table::get`] does.
+fn find_mut<Q>(requests: &mut BTreeMap<Key, Pending<Q>>, key: Key) -> Option<&mut Pending<Q>> {
+    if *requests.last_key_value()?.0 == key {
+        Some(requests.last_entry()?.into_mut())
+    } else {
+        requests.get_mut(&key)
     }
 }
