@@ -251,6 +251,9 @@ pub struct Ledger<M, T, V, E, N> {
     /// machine emitted them. Invariant: the first element is a record, because an output with no record
     /// before it goes to `ready`.
     pending: VecDeque<PendingEffect<M, V, E, N>>,
+    /// The number of records in `pending`. A batch usually takes them all, and then needs no pass over `pending`.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    records: usize,
     /// The number of records in the batch that is being written: the first ones in `pending`.
     writing: usize,
     /// Outputs that may leave now, in order.
@@ -264,7 +267,14 @@ impl<M, T: Copy + Ord, V, E, N> Ledger<M, T, V, E, N> {
     /// old one.
     #[must_use]
     pub fn new(me: NodeId) -> Self {
-        Self { me, pending: VecDeque::new(), writing: 0, ready: VecDeque::new(), timers: Timers::new() }
+        Self {
+            me,
+            pending: VecDeque::new(),
+            records: 0,
+            writing: 0,
+            ready: VecDeque::new(),
+            timers: Timers::new(),
+        }
     }
 
     /// A context for one step at time `now`. `draw` returns random numbers for choices and jitter, uniform over all
@@ -298,6 +308,7 @@ impl<M, T: Copy + Ord, V, E, N> Ledger<M, T, V, E, N> {
     #[inline]
     fn persist(&mut self, record: Record<V, E>) {
         self.pending.push_back(PendingEffect::Record(record));
+        self.records += 1;
     }
 
     // `send` and `enqueue` are always inlined, so that the output is constructed directly in the queue
@@ -344,8 +355,7 @@ impl<M, T: Copy + Ord, V, E, N> Ledger<M, T, V, E, N> {
         if self.writing > 0 || self.pending.is_empty() {
             return None;
         }
-        let records = self.pending.iter().filter(|held| matches!(held, PendingEffect::Record(_)));
-        self.writing = records.take(at_most).count();
+        self.writing = self.records.min(at_most);
         (self.writing > 0).then_some(Batch { records: self.writing })
     }
 
@@ -362,9 +372,8 @@ impl<M, T: Copy + Ord, V, E, N> Ledger<M, T, V, E, N> {
 
     /// Call this once `batch`, which this ledger began, is durable. Releases the outputs that waited for it.
     pub fn complete(&mut self, batch: Batch) {
-        let mut durable = batch.records.min(self.writing);
-        self.writing = 0;
-        while let Some(held) = self.next_released(&mut durable) {
+        let released = self.end_batch(batch);
+        for held in self.pending.drain(..released) {
             if let PendingEffect::Output(output) = held {
                 self.ready.push_back(output);
             }
@@ -385,25 +394,34 @@ impl<M, T: Copy + Ord, V, E, N> Ledger<M, T, V, E, N> {
     /// and before anything that leaves later.
     #[inline]
     pub fn complete_into(&mut self, batch: Batch, mut take: impl FnMut(PendingEffect<M, V, E, N>)) {
-        let mut durable = batch.records.min(self.writing);
-        self.writing = 0;
+        let released = self.end_batch(batch);
         while let Some(output) = self.ready.pop_front() {
             take(PendingEffect::Output(output));
         }
-        while let Some(held) = self.next_released(&mut durable) {
-            take(held);
+        // `drain` has a fixed cost, which the small batches of a store in memory would not earn back.
+        for _ in 0..released {
+            if let Some(held) = self.pending.pop_front() {
+                take(held);
+            }
         }
     }
 
-    /// Pops the next pending effect that a completed batch releases. `durable` is the number of records in
-    /// the batch that have not been popped yet. Returns `None` when `pending` is empty, or starts with a
-    /// record that was not in the batch.
+    /// Ends the write of `batch`, and returns how many pending effects that releases: all before the first record
+    /// that was not in the batch.
     #[inline]
-    fn next_released(&mut self, durable: &mut usize) -> Option<PendingEffect<M, V, E, N>> {
-        if let PendingEffect::Record(_) = self.pending.front()? {
-            *durable = durable.checked_sub(1)?;
-        }
-        self.pending.pop_front()
+    fn end_batch(&mut self, batch: Batch) -> usize {
+        let durable = batch.records.min(self.writing);
+        self.writing = 0;
+        self.records -= durable;
+        if self.records == 0 { self.pending.len() } else { self.position_of_record(durable) }
+    }
+
+    /// The position in `pending` of the record that has `earlier` records before it.
+    #[inline(never)]
+    fn position_of_record(&self, earlier: usize) -> usize {
+        let mut records =
+            self.pending.iter().enumerate().filter(|(_, held)| matches!(held, PendingEffect::Record(_)));
+        records.nth(earlier).map_or(self.pending.len(), |(position, _)| position)
     }
 
     /// Whether an output is ready, or a batch can begin. An event loop must not sleep then.

@@ -5,6 +5,7 @@ pub mod bytes;
 /// Implements `Deserialize` for a struct with invariants. It reads the fields, which must be listed in
 /// declaration order, and fails unless every check succeeds. So deserializing cannot produce an invalid
 /// value. Fields listed after a semicolon are not serialized and get their defaults.
+#[allow(unused_macros, reason = "only some families of protocols use it")]
 macro_rules! deserialize_checked {
     (
         $name:ident<$($param:ident $(: $bound:ident $(+ $more:ident)*)?),*>
@@ -32,4 +33,5 @@ macro_rules! deserialize_checked {
         }
     };
 }
+#[allow(unused_imports, reason = "only some families of protocols use it")]
 pub(crate) use deserialize_checked;

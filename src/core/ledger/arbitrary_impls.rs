@@ -22,7 +22,7 @@ where
             held.into_iter().skip_while(|held| matches!(held, PendingEffect::Output(_))).collect();
         let records = pending.iter().filter(|held| matches!(held, PendingEffect::Record(_))).count();
         let writing = u.int_in_range(0..=records)?;
-        Ok(Self { me, pending, writing, ready: u.arbitrary()?, timers: u.arbitrary()? })
+        Ok(Self { me, pending, records, writing, ready: u.arbitrary()?, timers: u.arbitrary()? })
     }
 }
 

@@ -1,26 +1,45 @@
 //! Serializes timers. Deserializes ledgers and timers, and rejects values that violate their invariants.
 
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{Ledger, PendingEffect, Timers};
-use crate::serial::deserialize_checked;
+use super::{Ledger, Output, PendingEffect, Timers};
+use crate::id::NodeId;
 use crate::time::Time;
 
-deserialize_checked!(
-    Ledger<M, T: Copy + Ord, V, E, N> { me, pending, writing, ready, timers }
-    |ledger| ledger.check()
-);
+/// The serialised fields of a [`Ledger`].
+#[derive(Deserialize)]
+#[serde(rename = "Ledger")]
+struct LedgerFields<M, S, V, E, N> {
+    me: NodeId,
+    pending: VecDeque<PendingEffect<M, V, E, N>>,
+    writing: usize,
+    ready: VecDeque<Output<M, N>>,
+    timers: S,
+}
 
-impl<M, T, V, E, N> Ledger<M, T, V, E, N> {
-    fn check(&self) -> Result<(), &'static str> {
-        if matches!(self.pending.front(), Some(PendingEffect::Output(_))) {
-            return Err("an output is pending without a record before it");
+impl<'de, M, T, V, E, N> Deserialize<'de> for Ledger<M, T, V, E, N>
+where
+    M: Deserialize<'de>,
+    T: Deserialize<'de> + Copy + Ord,
+    V: Deserialize<'de>,
+    E: Deserialize<'de>,
+    N: Deserialize<'de>,
+{
+    fn deserialize<D: Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
+        let LedgerFields { me, pending, writing, ready, timers } =
+            LedgerFields::<M, Timers<T>, V, E, N>::deserialize(source)?;
+        if matches!(pending.front(), Some(PendingEffect::Output(_))) {
+            return Err(D::Error::custom("an output is pending without a record before it"));
         }
-        let records = self.pending.iter().filter(|held| matches!(held, PendingEffect::Record(_))).count();
-        if self.writing > records { Err("more records are being written than there are") } else { Ok(()) }
+        let records = pending.iter().filter(|held| matches!(held, PendingEffect::Record(_))).count();
+        if writing > records {
+            return Err(D::Error::custom("more records are being written than there are"));
+        }
+        Ok(Self { me, pending, records, writing, ready, timers })
     }
 }
 
