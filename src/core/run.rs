@@ -36,6 +36,13 @@ impl<E> Run<E> {
     pub const fn one(value: E) -> Self {
         Self(Values::One(value))
     }
+
+    /// As `collect`, but faster: the length tells us the form, so we need not take two values out first.
+    #[cfg(feature = "raft")]
+    #[inline]
+    pub(crate) fn from_exact(values: impl ExactSizeIterator<Item = E>) -> Self {
+        if values.len() < 2 { values.collect() } else { Self(Values::Many(values.collect())) }
+    }
 }
 
 impl<E: Clone> Run<E> {

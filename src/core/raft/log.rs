@@ -168,6 +168,13 @@ impl<C: Hash> Hash for Log<C> {
 }
 
 impl<C> CachedRun<C> {
+    fn new(before: Index, entries: Entries<C>) -> Self
+    where
+        C: Payload,
+    {
+        Self { before, bytes: total_bytes(entries.iter()), entries }
+    }
+
     /// The index of the last entry.
     fn end(&self) -> Index {
         Index(self.before.0.saturating_add(self.entries.len() as u64))
@@ -380,24 +387,30 @@ impl<C: Payload> Log<C> {
         let count = entries.len() as u64;
         self.same_term = if last.term == self.last.term { self.same_term.saturating_add(count) } else { 0 };
         self.last = Position { term: last.term, index: Index(before.0.saturating_add(count)) };
-        if entries.iter().any(|entry| entry.command().is_none()) {
+        let mut bytes = 0_usize;
+        let mut has_only_commands = true;
+        for entry in entries.iter() {
+            match entry.command() {
+                Some(command) => bytes = bytes.saturating_add(command.size_bytes()),
+                None => has_only_commands = false,
+            }
+        }
+        if !has_only_commands {
             self.memberships.append(before, &entries);
         }
-        self.push_run(before, entries);
+        self.push_run(CachedRun { before, bytes, entries });
     }
 
     #[inline]
-    fn push_run(&mut self, before: Index, entries: Entries<C>) {
-        let run = self.count_run(before, entries);
+    fn push_run(&mut self, run: CachedRun<C>) {
+        self.count_run(&run);
         self.runs.push_back(run);
     }
 
     #[inline]
-    fn count_run(&mut self, before: Index, entries: Entries<C>) -> CachedRun<C> {
-        let bytes = total_bytes(entries.iter());
-        self.cached = self.cached.saturating_add(entries.len());
-        self.cached_bytes = self.cached_bytes.saturating_add(bytes);
-        CachedRun { before, bytes, entries }
+    fn count_run(&mut self, run: &CachedRun<C>) {
+        self.cached = self.cached.saturating_add(run.entries.len());
+        self.cached_bytes = self.cached_bytes.saturating_add(run.bytes);
     }
 
     /// Removes the entries up to `start`, since a snapshot contains them. `start` is an entry of this log.
@@ -416,7 +429,8 @@ impl<C: Payload> Log<C> {
             self.cached_bytes = self.cached_bytes.saturating_sub(run.bytes);
             if run.end() > start.index {
                 let removed = usize::try_from(start.index.0 - run.before.0).unwrap_or(usize::MAX);
-                let rest = self.count_run(start.index, run.entries.part(removed..run.entries.len()));
+                let rest = CachedRun::new(start.index, run.entries.part(removed..run.entries.len()));
+                self.count_run(&rest);
                 self.runs.push_front(rest);
             }
         }
@@ -435,7 +449,8 @@ impl<C: Payload> Log<C> {
             self.cached = self.cached.saturating_sub(run.entries.len());
             self.cached_bytes = self.cached_bytes.saturating_sub(run.bytes);
             if let Some(kept @ 1..) = last.0.checked_sub(run.before.0) {
-                self.push_run(run.before, run.entries.part(0..usize::try_from(kept).unwrap_or(usize::MAX)));
+                let rest = run.entries.part(0..usize::try_from(kept).unwrap_or(usize::MAX));
+                self.push_run(CachedRun::new(run.before, rest));
             }
         }
         if last < self.evicted {

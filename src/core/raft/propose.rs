@@ -19,8 +19,8 @@ use alloc::vec::Vec;
 use super::oversize::is_sendable;
 use super::settle::OpenProposal;
 use super::{
-    Commands, Entry, EntryPayload, Index, Message, Notice, Payload, Position, Progress, Raft, Refusal, Role,
-    Term,
+    Commands, Entries, Entry, EntryPayload, Index, Message, Notice, Payload, Position, Progress, Raft,
+    Refusal, Role, Term,
 };
 use crate::id::RequestId;
 use crate::machine::Context;
@@ -48,13 +48,19 @@ impl<C> Gathered<C> {
     }
 
     #[inline(always)]
-    fn push(&mut self, id: RequestId, commands: Commands<C>, bytes: usize) {
+    fn push(&mut self, id: RequestId, mut commands: Commands<C>, bytes: usize) {
         self.proposals.push((id, commands.len() as u64));
         self.bytes = self.bytes.saturating_add(bytes);
-        // Fast path for the usual case of a single command.
-        match commands.into_inner() {
-            Ok([command]) => self.commands.push(command),
-            Err(commands) => self.push_all(commands),
+        // Fast path for the usual case of a single command. What remains of `commands` is empty and has no heap
+        // buffer, so forgetting it leaks nothing, and saves a call of its destructor.
+        if commands.len() == 1
+            && !commands.spilled()
+            && let Some(command) = commands.pop()
+        {
+            core::mem::forget(commands);
+            self.commands.push(command);
+        } else {
+            self.push_all(commands);
         }
     }
 
@@ -140,7 +146,7 @@ impl<C: Payload> Raft<C> {
         let term = self.term;
         let mut index = Index(self.last().index.0.saturating_add(1));
         let entry = |command| Entry { term, payload: EntryPayload::Command(command) };
-        let entries = self.gathered.commands.drain(..).map(entry).collect();
+        let entries = Entries::from_exact(self.gathered.commands.drain(..).map(entry));
         self.append_to_log(entries, cx);
         self.gathered.bytes = 0;
         if !self.layer.tracks_requests {

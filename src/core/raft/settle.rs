@@ -48,19 +48,20 @@ impl<C: Payload> Raft<C> {
     /// or restored.
     #[inline]
     pub(super) fn settle(&mut self, delivered: Position, cx: &mut impl Context<Self>) {
-        while let Some(&OpenProposal { id, term, first, last, .. }) = self.open_proposals.front() {
+        let mut still_open = self.open_proposals.len();
+        for &OpenProposal { id, term, first, last, .. } in &self.open_proposals {
             // `notify` keeps each notice behind `Accepted` and `Committed`, which wait for the disk.
             if delivered.term == term && delivered.index >= last {
-                self.open_proposals.pop_front();
                 cx.notify(Notice::Settled { id, outcome: Fate::Committed { index: first } });
             } else if delivered.term > term {
-                self.open_proposals.pop_front();
                 let outcome = self.fate_after_term(term, first..=last, delivered.index);
                 cx.notify(Notice::Settled { id, outcome });
             } else {
-                return;
+                break;
             }
+            still_open -= 1;
         }
+        self.open_proposals.retain_back(still_open);
     }
 
     /// The fate of the proposal with these `entries` of `term`, given that the entry at `delivered` has a later

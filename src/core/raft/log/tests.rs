@@ -15,7 +15,7 @@ impl<C: Payload> Log<C> {
         (self.cached, self.cached_bytes) = (0, 0);
         for run in cached.chunk_by(|(index, _), _| !is_cut(index)) {
             let before = Index(run[0].0.0 - 1);
-            self.push_run(before, run.iter().map(|(_, entry)| entry.clone()).collect());
+            self.push_run(CachedRun::new(before, run.iter().map(|(_, entry)| entry.clone()).collect()));
         }
     }
 }
