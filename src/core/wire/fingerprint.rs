@@ -343,7 +343,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_table_of_bytes_changes_no_hash(bytes in vec(any::<u8>(), 0..2 * LONG_SEQUENCE), key: u64) {
+        fn the_table_of_bytes_changes_no_hash(
+            bytes in vec(any::<u8>(), 0..2 * LONG_SEQUENCE),
+            key in any::<u64>(),
+        ) {
             let plain = plain_layout_hash(bytes.iter().map(|byte| u128::from(*byte)));
             prop_assert_eq!(of_layout(&bytes), Some(plain));
             prop_assert_eq!(of_layout(&(key, &bytes)), of_layout(&(key, OneByOne(&bytes))));
