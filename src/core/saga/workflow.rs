@@ -115,7 +115,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{SagaId, StepSet};
+use super::{SagaId, SagaTable, StepSet};
 use crate::config::ConfigError;
 use crate::durable::{Identity, Journal, Limits, compact};
 use crate::id::{NodeId, RequestId, id, no_nodes_inside};
@@ -181,7 +181,7 @@ pub struct Engine {
     id_floor: SagaId,
     journal: Journal<SagaId>,
     /// The *table*: all open sagas, and the ended ones that have not moved to `archive`.
-    sagas: BTreeMap<SagaId, Retained>,
+    sagas: SagaTable<Retained>,
     keys: BTreeMap<Arc<str>, SagaId>,
     run_plans: RunPlans,
     /// The *alarm* of each saga: the next time at which something is due for it, such as a retry, a deadline
@@ -281,7 +281,7 @@ impl Engine {
             next_id: SagaId(1),
             id_floor: SagaId(1),
             journal: Journal::default(),
-            sagas: BTreeMap::new(),
+            sagas: SagaTable::new(),
             keys: BTreeMap::new(),
             run_plans: RunPlans::default(),
             alarms: BTreeSet::new(),
