@@ -183,15 +183,14 @@
 //! - `leaderless`: quorum replication, also `no_std`, and not enabled by default.
 //! - `coordination`, `events`, `sharding`: services on Raft, also `no_std`. Each enables `raft`. `cron` adds schedules of jobs
 //!   to `coordination`.
-//! - `std`: the driver, with threads, TCP and the stores. Enables `wire`, `raft` and `redb`. The next five entries enable `std`.
+//! - `std`: the driver, with threads, TCP and the stores. Enables `wire` and `raft`. The next five entries enable `std`.
 //! - `tokio`: the same driver on the tasks and sockets of tokio.
 //! - `tls`: mutual TLS between nodes. Needs a C compiler.
 //! - `tower`: admission control as a `tower::Layer`. Enables `resilience` and `tokio`.
 //! - `http`: a rate limit for HTTP servers such as axum, and a classifier for HTTP clients. Enables `tower`.
 //! - `tracing`, `metrics`: events and counters for the crates of these names.
 //! - `saga-json`: results of stuck steps as JSON, for tools of operators. Enables `saga` and the driver.
-//! - `redb`: `driver::RedbStore`, and the migration of stores of the formats 1 and 2. To leave it and `raft` out, write `driver` for
-//!   `std`, and `driver-tokio`, `driver-tls` and so on for the others. The compiler and the labels of items show those names.
+//! - `redb`: reads and migrates stores of the formats 1 and 2. Without it, such a store is refused and left unchanged.
 //! - `wire`: versioned serialisation of records and messages, and network frames. With `raft`, it enables
 //!   [`replicated`] and the machines [`on_raft`], which encode snapshots.
 //! - `cbor`: the self-describing encoding, for types of an application that change. Enables `wire`.

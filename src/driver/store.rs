@@ -6,6 +6,9 @@ pub(super) mod gauge;
 #[cfg(any(feature = "commit", feature = "crdt", feature = "leaderless", feature = "raft"))]
 pub(super) mod label;
 pub(super) mod memory_store;
+#[cfg(all(test, feature = "redb"))]
+#[path = "../../tests/support/old_store.rs"]
+mod old_store;
 #[cfg(feature = "redb")]
 pub(super) mod redb_store;
 pub(super) mod wal_store;

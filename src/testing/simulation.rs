@@ -18,7 +18,7 @@
 //! ```
 //!
 //! # Limits
-//! - TLS, `RedbStore`, [`Options::listener`](crate::driver::Options::listener) and tokio's scheduler are not simulated. Your own calls of `std::fs` reach the real disk.
+//! - TLS, stores of format 1 or 2, [`Options::listener`](crate::driver::Options::listener) and tokio's scheduler are not simulated. Your own calls of `std::fs` reach the real disk.
 //! - Faults of the network do not reach a [link of your own](crate::driver::link). A run fails if one is aimed at a node that has a link.
 //! - A task is never preempted between two waits, so a simulation finds no data race.
 //! - A run ends when the test returns, and all else is killed. So await your tasks, and check your mocks in the test, not in their destructors.

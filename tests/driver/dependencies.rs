@@ -18,7 +18,7 @@ fn the_driver_brings_no_heavy_dependency() {
 #[cfg(all(feature = "http", feature = "metrics", feature = "tls", feature = "tracing"))]
 #[test]
 fn the_driver_comes_without_redb() {
-    let tree = dependencies(&["--features", "driver-http,driver-metrics,driver-tls,driver-tracing"]);
+    let tree = dependencies(&["--features", "http,metrics,tls,tracing"]);
     assert!(tree.contains("\ntokio ") && tree.contains("\nrustls "), "{tree}");
     assert_eq!(unexpected_packages(&tree, |name| name != "redb"), [""; 0]);
 }

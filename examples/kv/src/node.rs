@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use quorate::driver::service::{Service, Setup};
-use quorate::driver::{Endpoint, RedbStore, StartError, StoreError, sharding};
+use quorate::driver::{Endpoint, StartError, StoreError, WalStore, sharding};
 use quorate::durable::{Identity, RecoverError};
 use quorate::id::NodeId;
 use quorate::raft::{Cell, Entry, Member};
@@ -152,9 +152,10 @@ fn launch(mut setup: Setup, args: &NodeArgs) -> Result<Service<State>, StartErro
     // `start` migrates old stores, but only this program can convert its commands of format 1.
     if !args.dir.join("quorate.wal").exists() {
         let member = Member { me: args.id, config: setup.config.raft.clone().into() };
-        let old = RedbStore::<Cell, Entry<Operation>>::open(&args.dir, setup.options.identity);
-        old.and_then(|mut old| old.migrate_raft_with(&member, migration::convert))
-            .map_err(StartError::Store)?;
+        WalStore::<Cell, Entry<Operation>>::migrate(&args.dir, setup.options.identity, |old| {
+            old.migrate_raft_with(&member, migration::convert)
+        })
+        .map_err(StartError::Store)?;
     }
     if args.advertised().listen != args.addresses.listen
         && let Some(socket) = args.addresses.listen.to_socket_addrs()?.next()

@@ -6,9 +6,9 @@
 use std::error::Error;
 use std::path::Path;
 
-use quorate::driver::RedbStore;
+use quorate::driver::StoreReader;
 use quorate::driver::sagas::{Failure, Saga, Sagas};
-use quorate::durable::{Identity, Recover};
+use quorate::durable::Recover;
 use quorate::id::{ClusterId, NodeId};
 use quorate::saga::{Cause, Config, Member, Orchestrator, StepSet};
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
@@ -53,7 +53,7 @@ pub(crate) fn run(dir: &Path, sagas: &Sagas, saga: &Saga<Placed>) -> Result<(), 
 
 fn import(dir: &Path, sagas: &Sagas, saga: &Saga<Placed>) -> Result<(), Box<dyn Error>> {
     let (cluster, node, table) = (ClusterId(1), NodeId(1), dir.join(ORDER_TABLE));
-    let store = RedbStore::open(dir, Identity { cluster, node })?;
+    let store = StoreReader::open(dir)?;
     let old = Orchestrator::<Order>::recover(
         Member { me: node, config: Config::new(cluster, []).into() },
         &store,

@@ -8,7 +8,7 @@ use quorate::clock::Epoch;
 use quorate::config::Member;
 use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Config, Incarnation};
 use quorate::crdt::{Crdt, Document, MapOp, Replica};
-use quorate::driver::{RedbStore, StoreError};
+use quorate::driver::{StoreError, StoreReader};
 use quorate::durable::{Identity, Recover};
 use quorate::id::{ClusterId, NodeId};
 
@@ -22,13 +22,13 @@ const IMPORTER: NodeId = NodeId(u64::MAX);
 /// The tasks of such a store in `directory`. Empty if there is none.
 pub(crate) fn read(directory: &Path, me: NodeId) -> Result<Crdt<Document<Board>>, Box<dyn Error>> {
     let mut board = Crdt::default();
-    let store = match RedbStore::<Cell<Tasks>, Changes<Tasks>>::open(
-        directory,
-        Identity { cluster: CLUSTER, node: me },
-    ) {
+    let store = match StoreReader::<Cell<Tasks>, Changes<Tasks>>::open(directory) {
         Err(StoreError::Missing { .. }) => return Ok(board),
         opened => opened?,
     };
+    if store.identity() != (Identity { cluster: CLUSTER, node: me }) {
+        return Err(StoreError::Foreign { found: store.identity() }.into());
+    }
     let member = Member { me, config: Config::new(CLUSTER, [me]).into() };
     let replica = AntiEntropy::<Tasks>::recover(Incarnation { member, epoch: Epoch::random() }, &store, 0)?;
     for (task, done) in replica.state().iter() {

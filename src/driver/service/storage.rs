@@ -37,9 +37,8 @@ impl Setup {
     /// Opens the store in `directory`, and starts the node. Blocks while it reads the store.
     ///
     /// The node runs on a [`WalStore`]. A store of format 1 or 2 needs the feature `redb`. The first start migrates it, and
-    /// releases without `WalStore` then refuse the directory. If the disk has no room for the copy, the node runs on the
-    /// `RedbStore`, and the next start tries again. To postpone the migration, pass the result of `RedbStore::open` to
-    /// [`start_with`](Self::start_with).
+    /// fails if the disk has no space for a copy of the store. Without that feature, the start fails with
+    /// [`StoreError::NeedsRedb`], and leaves the store unchanged.
     ///
     /// # Errors
     /// [`StartError`].
@@ -51,49 +50,34 @@ impl Setup {
         let identity = self.options.identity;
         refuse_database(directory).map_err(StartError::Options)?;
         let store = self.open_store(directory)?;
-        let is_log = store.is_log;
-        self.launch(store, empty)
-            .map_err(|error| if is_log { name_damage(error, directory, identity) } else { error })
+        self.launch(store, empty).map_err(|error| name_damage(error, directory, identity))
     }
 
     pub(super) fn open_store(&self, directory: &Path) -> Result<ReplicaStore, StartError> {
         self.validate().map_err(StartError::Options)?;
         #[cfg(feature = "redb")]
-        if let Some(database) = self.migrate(directory).map_err(StartError::Store)? {
-            return Ok(ReplicaStore::new(Box::new(database)));
-        }
+        self.migrate(directory)?;
         #[cfg(not(feature = "redb"))]
         crate::driver::store::wal_store::require_log(directory).map_err(StartError::Store)?;
         let log = Stored::open_for_service(directory, self.options.identity).map_err(StartError::Store)?;
-        Ok(ReplicaStore { store: Box::new(log), is_log: true })
+        Ok(ReplicaStore::new(Box::new(log)))
     }
 
-    /// Migrates an old redb store to a `WalStore`, if there is one. If the migration fails, returns the redb
-    /// store so that the node can run on that.
+    /// Migrates a store of format 1 or 2, if there is one. A store from which this node cannot recover may belong
+    /// to another program, so we leave it in its old format.
     #[cfg(feature = "redb")]
-    fn migrate(
-        &self,
-        directory: &Path,
-    ) -> Result<Option<impl Store<Cell, Entry<Operation>> + use<>>, StoreError> {
+    fn migrate(&self, directory: &Path) -> Result<(), StartError> {
         use crate::durable::Recover;
         use crate::raft::Raft;
 
         let identity = self.options.identity;
-        // Replace the old store only if this node can recover from it.
+        let mut unrecoverable = None;
         let migrated = Stored::migrate(directory, identity, |old| {
             let recovered = Raft::<Operation>::recover(self.config.raft_member(identity.node), old, 0);
-            recovered.map(drop).map_err(|error| StoreError::Migration { reason: error.to_string() })
+            let Err(error) = recovered else { return Ok(()) };
+            Err(StoreError::Migration { reason: unrecoverable.insert(error).to_string() })
         });
-        match migrated {
-            Ok(()) => Ok(None),
-            // Fall back to the old store, for example if the disk has no space for the copy. If the old store
-            // itself is the problem, opening it reports that.
-            Err(error @ (StoreError::Migration { .. } | StoreError::Io { .. })) => {
-                event!(warn, "the store was not migrated: {error}");
-                crate::driver::store::redb_store::RedbStore::open(directory, identity).map(Some)
-            }
-            Err(error) => Err(error),
-        }
+        migrated.map_err(|error| unrecoverable.map_or(StartError::Store(error), StartError::Recover))
     }
 }
 
@@ -112,12 +96,11 @@ pub(super) fn name_damage(error: StartError, directory: &Path, identity: Identit
 /// library.
 pub(super) struct ReplicaStore {
     store: Box<dyn Store<Cell, Entry<Operation>>>,
-    is_log: bool,
 }
 
 impl ReplicaStore {
     pub(super) const fn new(store: Box<dyn Store<Cell, Entry<Operation>>>) -> Self {
-        Self { store, is_log: false }
+        Self { store }
     }
 }
 

@@ -100,8 +100,6 @@ pub(in crate::driver) use self::groups::{GroupBatch, GroupState, GroupStore, Ref
 pub(in crate::driver) use self::inspection::Remains;
 #[cfg(feature = "raft")]
 pub use self::inspection::{DamagedPart, Flaw, Inspection, StoredReplica};
-#[cfg(feature = "redb")]
-pub(super) use self::migration::open_tables;
 pub use self::reader::StoreReader;
 pub(super) use self::view::GroupView;
 #[cfg(any(feature = "commit", feature = "crdt", feature = "leaderless", feature = "raft"))]
@@ -351,15 +349,11 @@ impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> WalStore<
         Self::migrate(directory, identity, |_| Ok(()))?;
         #[cfg(not(feature = "redb"))]
         require_log(directory)?;
-        Self::open_migrated(directory, identity)
+        Self::recover(Directory::existing(directory)?, Sizes::current(), Mode::Write(identity))
     }
 }
 
 impl<V, E> WalStore<V, E> {
-    pub(super) fn open_migrated(directory: &Path, identity: Identity) -> Result<Self, StoreError> {
-        Self::recover(Directory::existing(directory)?, Sizes::current(), Mode::Write(identity))
-    }
-
     /// Opens an already migrated store for a Raft replica. Its values are this crate's own types, so we skip
     /// the trial decoding of each write.
     ///

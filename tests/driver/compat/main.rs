@@ -1,4 +1,4 @@
-//! Compatibility with released commits: their stores open, and programs written against them work.
+//! Compatibility with released commits: their stores open.
 //!
 //! Each folder of `tests/compat` has stores that the commit of its name wrote. Never replace them. `4653545` has format 1.
 //!
@@ -85,7 +85,6 @@ mod indexed;
 mod keyspace;
 #[cfg(feature = "leaderless")]
 mod leaderless;
-mod programs;
 mod sagas;
 mod service;
 #[cfg(feature = "sharding")]

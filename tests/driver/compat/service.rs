@@ -8,7 +8,6 @@
 
 use std::path::Path;
 
-use quorate::driver::RedbStore;
 use quorate::driver::service::{Service, Setup};
 use quorate::id::{ClusterId, NodeId};
 use quorate::raft::Index;
@@ -212,12 +211,4 @@ fn a_service_that_was_only_created_starts() {
     let store = fixture.store(NODES[0]);
     assert!(store.join("quorate.redb").exists() && !store.join("quorate.wal").exists());
     assert_empty_and_durable(&fixture, &single_setup().start(store).unwrap());
-}
-
-#[test]
-fn a_service_that_was_only_created_starts_on_redb() {
-    let (_exclusive, fixture) = Fixture::unpack("8ab20df7/service-created", write_created);
-    let setup = single_setup();
-    let store = RedbStore::open(&fixture.store(NODES[0]), setup.options.identity).unwrap();
-    assert_empty_and_durable(&fixture, &setup.start_with(store).unwrap());
 }

@@ -11,13 +11,14 @@ use std::time::Duration;
 
 use quorate::commit::{self, Coordinator, Participant, participant};
 use quorate::commit_on_raft::{CoordinatorOnRaft, ParticipantGroupClient};
-use quorate::driver::{RedbStore, Store, StoreError, StoreReader, WalStore};
+use quorate::driver::{RedbStore, StoreError, StoreReader, WalStore};
 use quorate::durable::{DurableState, Identity, Image, Record, Recover};
 use quorate::either::{self, Either};
 use quorate::id::{CellId, ClusterId, LogId, NodeId};
 use quorate::machine::Machine;
 use quorate::on_raft;
 use quorate::raft::{self, Cell, Entry, Raft, Term};
+use quorate::replicated::Data;
 use quorate::testing::{Cluster, Node};
 use tempfile::TempDir;
 
@@ -50,8 +51,18 @@ impl Fixture {
         self.directory.path().join(format!("{name}-{}", node.0))
     }
 
-    fn open<V, E>(&self, name: &str, node: NodeId) -> RedbStore<V, E> {
-        RedbStore::open(&self.path(name, node), Identity { cluster: CLUSTER, node }).unwrap()
+    /// Opens the store, and migrates it if that needs no conversion.
+    fn open<V: Data, E: Data>(&self, name: &str, node: NodeId) -> WalStore<V, E> {
+        WalStore::open(&self.path(name, node), Identity { cluster: CLUSTER, node }).unwrap()
+    }
+
+    fn migrate<V: Data, E: Data>(
+        &self,
+        name: &str,
+        node: NodeId,
+        convert: impl FnOnce(&mut RedbStore<V, E>) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        WalStore::migrate(&self.path(name, node), Identity { cluster: CLUSTER, node }, convert)
     }
 }
 
@@ -81,7 +92,9 @@ fn raft_continues_and_rejects_an_emptied_disk() {
     for release in RELEASES {
         let (fixture, mut cluster) = (Fixture::unpack(release), Cluster::<Raft<u64>>::new(1));
         for me in [NodeId(2), NodeId(3)] {
-            fixture.open::<Cell, Entry<u64>>("raft", me).migrate_raft(&member(me, &VOTERS)).unwrap();
+            fixture
+                .migrate::<Cell, Entry<u64>>("raft", me, |old| old.migrate_raft(&member(me, &VOTERS)))
+                .unwrap();
             let disk = image(&fixture.open("raft", me));
             assert_eq!(
                 disk.get(raft::HARD_STATE),
@@ -131,17 +144,20 @@ fn transactions_in_progress_end() {
 
 #[test]
 fn transactions_on_raft_end_without_the_old_leader() {
+    type Side = Either<CoordinatorOnRaft<i64>, ParticipantGroupClient<i64>>;
+    type Cells = <Side as Machine>::Cell;
+    type Entries = <Side as Machine>::Entry;
     for release in RELEASES {
         let (fixture, machine_id, nodes) = (Fixture::unpack(release), NodeId(9), [4, 5, 9]);
-        let mut cluster = Cluster::<Either<CoordinatorOnRaft<i64>, ParticipantGroupClient<i64>>>::new(1);
+        let mut cluster = Cluster::<Side>::new(1);
         for me in (2..=5).map(NodeId) {
-            let mut store = fixture.open("on-raft", me);
             let config = if VOTERS.contains(&me) {
                 let raft = member(me, &VOTERS);
-                assert_eq!(store.migrate_raft(&raft).is_err(), release == RELEASES[0], "the wrong method");
-                drop(store);
-                store = fixture.open("on-raft", me);
-                store.migrate_on_raft::<Coordinator<i64>>(&raft).unwrap();
+                let migrated = fixture.migrate::<Cells, Entries>("on-raft", me, |old| {
+                    assert_eq!(old.migrate_raft(&raft).is_err(), release == RELEASES[0], "the wrong method");
+                    old.migrate_on_raft::<Coordinator<i64>>(&raft)
+                });
+                migrated.unwrap();
                 Either::Left(on_raft::Member::new(raft, machine_id, commit_member(machine_id, nodes)))
             } else {
                 Either::Right((
@@ -149,7 +165,7 @@ fn transactions_on_raft_end_without_the_old_leader() {
                     on_raft::Group { machine_id, replicas: VOTERS.to_vec().into() },
                 ))
             };
-            cluster.add_node(Node::with_disk(me, config, image(&store), 0));
+            cluster.add_node(Node::with_disk(me, config, image(&fixture.open("on-raft", me)), 0));
         }
         cluster.advance(SETTLE);
         assert_transfers_end(cluster.take_notices(NodeId(4)));
@@ -159,17 +175,33 @@ fn transactions_on_raft_end_without_the_old_leader() {
 #[test]
 fn a_mistake_in_a_migration_can_be_corrected() {
     let (fixture, me) = (Fixture::unpack(RELEASES[0]), NodeId(2));
-    let (open, right) = (|| fixture.open::<Cell, Entry<u64>>("raft", me), member(me, &VOTERS));
-    let error = Raft::recover(right.clone(), &open(), 0).unwrap_err();
-    assert!(error.to_string().contains("call `migrate_raft`"), "{error}");
-    let error = open().migrate_raft(&member(me, &[me])).unwrap_err();
-    assert!(error.to_string().contains("n1 was a voter"), "{error}");
-    assert!(matches!(open().migrate_raft(&member(NodeId(3), &VOTERS)), Err(StoreError::Foreign { .. })));
-    let error = open().migrate_raft_with(&right, |command: u64| (command < 30).then_some(0_u64)).unwrap_err();
+    let right = member(me, &VOTERS);
+    let migrated = fixture.migrate::<Cell, Entry<u64>>("raft", me, |old| {
+        let error = Raft::recover(right.clone(), old, 0).unwrap_err();
+        assert!(error.to_string().contains("call `migrate_raft`"), "{error}");
+        let error = old.migrate_raft(&member(me, &[me])).unwrap_err();
+        assert!(error.to_string().contains("n1 was a voter"), "{error}");
+        assert!(matches!(old.migrate_raft(&member(NodeId(3), &VOTERS)), Err(StoreError::Foreign { .. })));
+        old.migrate_raft_with(&right, |command: u64| (command < 30).then_some(0_u64))
+    });
+    let error = migrated.unwrap_err();
     assert!(error.to_string().contains("entry 4"), "{error}");
-    open().write(&[Record::Remove { cell: CellId(200) }]).unwrap();
 
-    open().migrate_raft(&right).unwrap();
+    // Earlier releases raised the format with any write, even if the values were not converted.
+    let database = redb::Database::open(fixture.path("raft", me).join("quorate.redb")).unwrap();
+    let write = database.begin_write().unwrap();
+    for (name, value) in [("format", 2), ("batch", 1)] {
+        write
+            .open_table(redb::TableDefinition::<&str, u64>::new("meta"))
+            .unwrap()
+            .insert(name, value)
+            .unwrap();
+    }
+    write.commit().unwrap();
+    drop(database);
+
+    fixture.migrate::<Cell, Entry<u64>>("raft", me, |old| old.migrate_raft(&right)).unwrap();
+    let open = || fixture.open::<Cell, Entry<u64>>("raft", me);
     assert!(image(&open()).log(raft::LOG).filter_map(|(_, entry)| entry.command()).eq(&[10, 20, 30]));
     Raft::recover(right, &open(), 0).unwrap();
 }

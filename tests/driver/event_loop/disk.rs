@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::driver::{self, MemoryStore, NodeError, Options, RedbStore, RequestError, Store, StoreError};
+use quorate::driver::{self, MemoryStore, NodeError, Options, RequestError, Store, StoreError, WalStore};
 use quorate::durable::{DurableState, Identity, Record, RecoverError};
 use quorate::id::{CellId, ClusterId, NodeId};
 
@@ -10,7 +10,7 @@ use super::Node;
 use crate::tally::{CLUSTER, Config, LOG, Notice, Received, Request, Tally, eventually, identity};
 
 type Memory = MemoryStore<Received, u64>;
-type Disk = RedbStore<Received, u64>;
+type Disk = WalStore<Received, u64>;
 
 #[test]
 fn group_commit_shares_a_write_and_delays_its_effects() {

@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::time::Duration;
 
-use quorate::driver::{Handle, MemoryStore, Metrics, Options, RedbStore};
+use quorate::driver::{Handle, MemoryStore, Metrics, Options, WalStore};
 use quorate::durable::Identity;
 use quorate::id::{ClusterId, NodeId};
 use quorate::wire::frame::{self, Address};
@@ -18,11 +18,11 @@ use crate::tally::{CLUSTER, Message, Notice, Received, Request, Tally, cluster, 
 fn three_nodes_replicate_everything_and_recover_it() {
     let directory = tempfile::tempdir().unwrap();
     let path = |identity: Identity| directory.path().join(identity.node.to_string());
-    let open = |identity| RedbStore::open(&path(identity), identity).unwrap();
+    let open = |identity| WalStore::open(&path(identity), identity).unwrap();
     let nodes: Vec<_> = cluster(3)
         .into_iter()
         .map(|options| {
-            RedbStore::<Received, u64>::create(&path(options.identity), options.identity, &[]).unwrap();
+            WalStore::<Received, u64>::create(&path(options.identity), options.identity, &[]).unwrap();
             let store = open(options.identity);
             Node::start(options, store)
         })

@@ -5,15 +5,12 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 
 use super::*;
 
-type Opened = Box<dyn Store<String, String>>;
-type Open = fn(&Path) -> Opened;
-
 /// A user and a group that own nothing else.
 const OTHER: u32 = 54_321;
-const FORMATS: [(Create, Open); 2] = [
-    (Wal::create, |path| Box::new(Wal::open(path, IDENTITY).unwrap())),
-    (Redb::create, |path| Box::new(Redb::open(path, IDENTITY).unwrap())),
-];
+
+fn open(path: &Path) -> Wal {
+    Wal::open(path, IDENTITY).unwrap()
+}
 
 pub(super) fn mode(path: &Path) -> u32 {
     path.metadata().unwrap().mode() & 0o777
@@ -46,7 +43,7 @@ pub(super) fn share_with_group(directory: &Path) -> u32 {
 }
 
 /// Writes enough for a new segment and a file of snapshots, and frees the first of each.
-fn churn(store: &mut Opened) -> Result<(), StoreError> {
+fn churn(store: &mut Wal) -> Result<(), StoreError> {
     (1..=6).try_for_each(|upto| {
         let append = |log| Record::append(LogId(log), upto, "x".repeat(1 << 20));
         let discard = |log| Record::Discard { log: LogId(log), upto: upto - 1 };
@@ -62,15 +59,15 @@ fn move_files(from: &Path, to: &Path) {
 #[test]
 fn a_moved_store_stops_and_leaves_its_successor_alone() {
     let moves: [fn(&Path, &Path); 2] = [|from, to| fs::rename(from, to).unwrap(), move_files];
-    for ((create, open), move_store) in FORMATS.into_iter().flat_map(|format| moves.map(|it| (format, it))) {
+    for move_store in moves {
         let root = tempfile::tempdir().unwrap();
         let data = root.path().join("data");
         let aside = root.path().join("aside");
-        create(&data, IDENTITY, &[]).unwrap();
+        Wal::create(&data, IDENTITY, &[]).unwrap();
         let mut old = open(&data);
         old.write(&put("old")).unwrap();
         move_store(&data, &aside);
-        create(&data, IDENTITY, &put("new")).unwrap();
+        Wal::create(&data, IDENTITY, &put("new")).unwrap();
         let before = files(&data);
 
         let refused = churn(&mut old);
@@ -84,14 +81,12 @@ fn a_moved_store_stops_and_leaves_its_successor_alone() {
 
 #[test]
 fn a_deleted_store_acknowledges_nothing() {
-    for (create, open) in FORMATS {
-        let root = tempfile::tempdir().unwrap();
-        let data = root.path().join("data");
-        create(&data, IDENTITY, &[]).unwrap();
-        let mut store = open(&data);
-        fs::remove_dir_all(&data).unwrap();
-        assert!(matches!(store.write(&put("lost")), Err(StoreError::LostDirectory { .. })));
-    }
+    let root = tempfile::tempdir().unwrap();
+    let data = root.path().join("data");
+    Wal::create(&data, IDENTITY, &[]).unwrap();
+    let mut store = open(&data);
+    fs::remove_dir_all(&data).unwrap();
+    assert!(matches!(store.write(&put("lost")), Err(StoreError::LostDirectory { .. })));
 }
 
 /// Puts a copy in the place of a file, or deletes it.
@@ -103,12 +98,13 @@ const TOOLS: [fn(&Path); 2] = [
     |file| fs::remove_file(file).unwrap(),
 ];
 
-fn assert_written_anew((create, open): (Create, Open), name: &str) {
+#[test]
+fn a_segment_that_has_lost_its_name_is_written_anew() {
     for tool in TOOLS {
         let directory = tempfile::tempdir().unwrap();
-        create(directory.path(), IDENTITY, &put("old")).unwrap();
+        Wal::create(directory.path(), IDENTITY, &put("old")).unwrap();
         let mut store = open(directory.path());
-        let file = directory.path().join(name);
+        let file = directory.path().join("000000000001.log");
         let before = fs::read(&file).unwrap();
         tool(&file);
         store.write(&put("new")).unwrap();
@@ -119,22 +115,12 @@ fn assert_written_anew((create, open): (Create, Open), name: &str) {
 }
 
 #[test]
-fn a_segment_that_has_lost_its_name_is_written_anew() {
-    assert_written_anew(FORMATS[0], "000000000001.log");
-}
-
-#[test]
-fn a_database_writes_the_number_of_its_last_batch_anew() {
-    assert_written_anew(FORMATS[1], "last-batch");
-}
-
-#[test]
 fn a_store_stays_in_its_directory_when_a_link_changes() {
     let root = tempfile::tempdir().unwrap();
     let [first, second, link] = ["first", "second", "link"].map(|name| root.path().join(name));
     [&first, &second].into_iter().for_each(|path| Wal::create(path, IDENTITY, &[]).unwrap());
     symlink(&first, &link).unwrap();
-    let mut store: Opened = Box::new(Wal::open(&link, IDENTITY).unwrap());
+    let mut store = open(&link);
     fs::remove_file(&link).unwrap();
     symlink(&second, &link).unwrap();
     let before = files(&second);
@@ -148,30 +134,28 @@ fn a_store_stays_in_its_directory_when_a_link_changes() {
 
 #[test]
 fn a_new_store_is_private() {
-    for (create, open) in FORMATS {
-        let root = tempfile::tempdir().unwrap();
-        let new = root.path().join("parent/new");
-        let existing = root.path().join("existing");
-        fs::create_dir(&existing).unwrap();
-        fs::set_permissions(&existing, Permissions::from_mode(0o755)).unwrap();
-        let owners = [rustix::process::geteuid().as_raw(), give_away([existing.clone()])];
-        for (path, owner) in [&new, &existing].into_iter().zip(owners) {
-            create(path, IDENTITY, &[]).unwrap();
-            churn(&mut open(path)).unwrap();
-            assert_files(path, owner, 0o600);
-        }
-        assert_eq!([mode(&new), mode(&existing)], [0o700, 0o755]);
+    let root = tempfile::tempdir().unwrap();
+    let new = root.path().join("parent/new");
+    let existing = root.path().join("existing");
+    fs::create_dir(&existing).unwrap();
+    fs::set_permissions(&existing, Permissions::from_mode(0o755)).unwrap();
+    let owners = [rustix::process::geteuid().as_raw(), give_away([existing.clone()])];
+    for (path, owner) in [&new, &existing].into_iter().zip(owners) {
+        Wal::create(path, IDENTITY, &[]).unwrap();
+        churn(&mut open(path)).unwrap();
+        assert_files(path, owner, 0o600);
     }
+    assert_eq!([mode(&new), mode(&existing)], [0o700, 0o755]);
 }
 
 #[test]
 fn new_files_get_the_permissions_of_their_store() {
-    for (create, _) in FORMATS {
+    for create in FORMATS {
         let directory = tempfile::tempdir().unwrap();
         create(directory.path(), IDENTITY, &[]).unwrap();
         let owner = share_with_group(directory.path());
         // This migrates the database.
-        let mut store: Opened = Box::new(Wal::open(directory.path(), IDENTITY).unwrap());
+        let mut store = open(directory.path());
         churn(&mut store).unwrap();
         drop(store);
         assert_files(directory.path(), owner, 0o640);

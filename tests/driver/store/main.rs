@@ -1,10 +1,11 @@
 //! The stores on real files: conformance, migration, and the pinned format of the write-ahead log.
-#![cfg(feature = "std")]
 #![allow(clippy::disallowed_types, reason = "two closures of a test share a directory")]
 
 mod broken;
 #[cfg(unix)]
 mod directory;
+#[path = "../../support/old_store.rs"]
+mod old_store;
 mod recovery;
 #[cfg(feature = "raft")]
 mod service;
@@ -16,15 +17,24 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use quorate::driver::{MemoryStore, RedbStore, Store, StoreError, StoreReader, WalStore};
+use old_store::OldStore;
+use quorate::driver::{MemoryStore, Store, StoreError, StoreReader, WalStore};
 use quorate::durable::{DurableState, Identity, Record};
 use quorate::id::{CellId, LogId, NodeId};
 use quorate::testing::check_store;
 use recovery::{IDENTITY, content};
 
 type Wal = WalStore<String, String>;
-type Redb = RedbStore<String, String>;
 type Create = fn(&Path, Identity, &[Record<String, String>]) -> Result<(), StoreError>;
+
+/// Creates a store in format 2, and one in the current format.
+const FORMATS: [Create; 2] = [
+    |path, identity, records| {
+        OldStore::create(path, identity, records);
+        Ok(())
+    },
+    Wal::create,
+];
 
 fn files(directory: &Path) -> BTreeMap<std::ffi::OsString, Vec<u8>> {
     let entries = fs::read_dir(directory).unwrap().map(Result::unwrap);
@@ -35,36 +45,24 @@ fn put(value: &str) -> [Record<String, String>; 1] {
     [Record::Put { cell: CellId(0), value: value.to_owned() }]
 }
 
-fn check_on_disk<S: Store<String, String>>(
-    create: Create,
-    open: fn(&Path, Identity) -> Result<S, StoreError>,
-) {
-    let directory = RefCell::new(tempfile::tempdir().unwrap());
-    let open = || open(directory.borrow().path(), IDENTITY).unwrap();
-    let create = || {
-        directory.replace(tempfile::tempdir().unwrap());
-        create(directory.borrow().path(), IDENTITY, &[]).unwrap();
-        open()
-    };
-    check_store(create, |store| {
-        drop(store);
-        open()
-    });
-}
-
 #[test]
 fn the_memory_store_conforms() {
     check_store(MemoryStore::new, |store| store.reopen());
 }
 
 #[test]
-fn the_redb_store_conforms() {
-    check_on_disk(Redb::create, Redb::open);
-}
-
-#[test]
 fn the_wal_store_conforms() {
-    check_on_disk(Wal::create, Wal::open);
+    let directory = RefCell::new(tempfile::tempdir().unwrap());
+    let open = || Wal::open(directory.borrow().path(), IDENTITY).unwrap();
+    let create = || {
+        directory.replace(tempfile::tempdir().unwrap());
+        Wal::create(directory.borrow().path(), IDENTITY, &[]).unwrap();
+        open()
+    };
+    check_store(create, |store| {
+        drop(store);
+        open()
+    });
 }
 
 #[test]
@@ -75,15 +73,13 @@ fn the_suite_rejects_a_store_that_forgets() {
 
 #[test]
 fn the_root_of_a_new_volume_is_a_valid_directory() {
-    for create in [Redb::create as Create, Wal::create] {
+    for create in FORMATS {
         let directory = tempfile::tempdir().unwrap();
         fs::create_dir(directory.path().join("lost+found")).unwrap();
         fs::write(directory.path().join(".DS_Store"), "the settings of the Finder").unwrap();
         assert!(matches!(Wal::open(directory.path(), IDENTITY), Err(StoreError::Missing { .. })));
         create(directory.path(), IDENTITY, &put("first")).unwrap();
-        for again in [Redb::create as Create, Wal::create] {
-            assert!(matches!(again(directory.path(), IDENTITY, &[]), Err(StoreError::Exists { .. })));
-        }
+        assert!(matches!(Wal::create(directory.path(), IDENTITY, &[]), Err(StoreError::Exists { .. })));
         let store = Wal::open(directory.path(), IDENTITY).unwrap();
         assert_eq!(store.cell(CellId(0)), Ok(Some("first".to_owned())));
         assert!(store.used_bytes() < Some(1 << 20) && store.free_bytes().is_some());
@@ -92,22 +88,30 @@ fn the_root_of_a_new_volume_is_a_valid_directory() {
 
 #[test]
 fn a_store_opens_once_and_only_for_its_node() {
-    for create in [Redb::create as Create, Wal::create] {
+    for create in FORMATS {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path();
         create(path, IDENTITY, &[]).unwrap();
         let (before, other) = (files(path), Identity { node: NodeId(9), ..IDENTITY });
         assert!(matches!(Wal::open(path, other), Err(StoreError::Foreign { found: IDENTITY })));
         assert!(files(path) == before);
-        let _open = Redb::open(path, IDENTITY).unwrap();
-        assert!(matches!(Wal::open(path, IDENTITY), Err(StoreError::Locked { .. })));
-        assert!(matches!(StoreReader::<(), ()>::open(path), Err(StoreError::Locked { .. })));
+        let assert_locked = || {
+            assert!(matches!(Wal::open(path, IDENTITY), Err(StoreError::Locked { .. })));
+            assert!(matches!(StoreReader::<(), ()>::open(path), Err(StoreError::Locked { .. })));
+        };
+        Wal::migrate(path, IDENTITY, |_| {
+            assert_locked();
+            Ok(())
+        })
+        .unwrap();
+        let _open = Wal::open(path, IDENTITY).unwrap();
+        assert_locked();
     }
 }
 
 #[test]
 fn a_reader_changes_nothing_in_either_format() {
-    for create in [Redb::create as Create, Wal::create] {
+    for create in FORMATS {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path();
         create(path, IDENTITY, &[Record::append(LogId(1), 4, "entry".to_owned())]).unwrap();
@@ -131,8 +135,9 @@ fn a_migration_retains_large_logs_and_the_index_of_an_empty_one() {
     let append = |log, index| Record::append(LogId(log), index, format!("{index}{large}"));
     let mut records: Vec<_> = (3..=14).map(|index| append(0, index)).collect();
     records.extend([append(2, u64::MAX), append(3, 1), Record::Discard { log: LogId(3), upto: 7 }]);
-    Redb::create(path, IDENTITY, &records).unwrap();
-    let before = content(&Redb::open(path, IDENTITY).unwrap());
+    OldStore::create::<String, _>(path, IDENTITY, &records);
+    let before = content(&StoreReader::open(path).unwrap());
+    assert_eq!(before.as_ref().map(|(_, entries)| entries.len()), Ok(13));
     assert!(WalStore::<String, u8>::open(path, IDENTITY).is_err(), "the wrong type");
     assert!(content(&Wal::open(path, IDENTITY).unwrap()) == before);
     assert!(Wal::open(path, IDENTITY).unwrap().write(&[append(3, 1)]).is_err());
@@ -143,18 +148,18 @@ fn a_migration_retains_large_logs_and_the_index_of_an_empty_one() {
 fn a_superseded_database_never_starts_again() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
-    Redb::create(path, IDENTITY, &put("old")).unwrap();
+    OldStore::create(path, IDENTITY, &put("old"));
     let (old, elsewhere) = (files(path), tempfile::tempdir().unwrap());
     // A second name for the file, as a process has that opened it before the migration.
     fs::hard_link(path.join("quorate.redb"), elsewhere.path().join("quorate.redb")).unwrap();
     Wal::open(path, IDENTITY).unwrap().write(&put("new")).unwrap();
-    assert!(matches!(Redb::open(elsewhere.path(), IDENTITY), Err(StoreError::Incomplete { .. })));
-    assert_eq!(Redb::open(path, IDENTITY).unwrap().cell(CellId(0)), Ok(Some("new".to_owned())));
+    assert!(matches!(Wal::open(elsewhere.path(), IDENTITY), Err(StoreError::Incomplete { .. })));
+    assert_eq!(Wal::open(path, IDENTITY).unwrap().cell(CellId(0)), Ok(Some("new".to_owned())));
 
     old.iter().for_each(|(name, bytes)| fs::write(path.join(name), bytes).unwrap());
     let before = files(path);
     assert!(matches!(Wal::open(path, IDENTITY), Err(StoreError::Superseded { .. })));
-    assert!(matches!(Redb::open(path, IDENTITY), Err(StoreError::Superseded { .. })));
+    assert!(matches!(StoreReader::<(), ()>::open(path), Err(StoreError::Superseded { .. })));
     assert!(files(path) == before);
     fs::rename(path.join("quorate.wal"), path.join("aside")).unwrap();
     assert!(matches!(Wal::open(path, IDENTITY), Err(StoreError::Incomplete { .. })));

@@ -47,7 +47,7 @@ fn setup() -> Setup {
 /// Creates the store of a replica in format 2.
 fn create_database(directory: &Path) {
     let member = Member { me: IDENTITY.node, config: setup().config.raft.into() };
-    RedbStore::create(directory, IDENTITY, &[member.identity_record::<Entry<Operation>>()]).unwrap();
+    OldStore::create(directory, IDENTITY, &[member.identity_record::<Entry<Operation>>()]);
 }
 
 /// Writes `texts`, stops the node, and returns the last response.
@@ -61,25 +61,13 @@ fn run(service: Result<Service<Length>, StartError>, texts: &[&str]) -> usize {
 }
 
 #[test]
-fn a_new_service_has_a_log_that_redb_store_opens() {
-    let directory = tempfile::tempdir().unwrap();
-    let path = directory.path();
-    setup().create(path).unwrap();
-    assert!(path.join("quorate.wal").exists());
-    assert_eq!(run(setup().start_with(RedbStore::open(path, IDENTITY).unwrap()), &["a"]), 1);
-    assert_eq!(run(setup().start(path), &["b"]), 2);
-}
-
-#[test]
 fn a_service_migrates_and_both_ways_to_start_it_work() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
-    let on_redb = || setup().start_with(RedbStore::open(path, IDENTITY).unwrap());
     create_database(path);
-    assert_eq!((run(on_redb(), &["a"]), path.join("quorate.wal").exists()), (1, false));
-    assert_eq!((run(setup().start(path), &["b"]), path.join("quorate.wal").exists()), (2, true));
-    assert_eq!(run(on_redb(), &["c"]), 3);
-    assert_eq!(run(setup().start(path), &["d"]), 4);
+    assert_eq!((run(setup().start(path), &["a"]), path.join("quorate.wal").exists()), (1, true));
+    assert_eq!(run(setup().start_with(WalStore::open(path, IDENTITY).unwrap()), &["b"]), 2);
+    assert_eq!(run(setup().start(path), &["c"]), 3);
 }
 
 #[test]
@@ -94,12 +82,15 @@ fn a_store_that_the_service_cannot_run_is_not_superseded() {
 }
 
 #[test]
-fn a_service_runs_on_the_database_if_the_copy_fails() {
+fn a_failed_migration_is_an_error_and_can_be_repeated() {
     let directory = tempfile::tempdir().unwrap();
     create_database(directory.path());
     fs::create_dir(directory.path().join("quorate.wal.new")).unwrap();
-    assert_eq!(run(setup().start(directory.path()), &["a"]), 1);
+    let error = setup().start::<Length>(directory.path()).err();
+    assert!(matches!(error, Some(StartError::Store(StoreError::Io { .. }))), "{error:?}");
     assert!(!directory.path().join("quorate.wal").exists());
+    fs::remove_dir(directory.path().join("quorate.wal.new")).unwrap();
+    assert_eq!(run(setup().start(directory.path()), &["a"]), 1);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use std::{env, fs, io};
 
 use quorate::driver::Store;
 
-use crate::{IDENTITY, Wal, put};
+use crate::{IDENTITY, OldStore, Wal, put};
 
 /// Tells the traced copy of this test where to write.
 const ROOT: &str = "QUORATE_TRACED_ROOT";
@@ -45,6 +45,7 @@ fn every_file_is_durable_before_it_counts() {
     }
     let directory = tempfile::tempdir().unwrap();
     let root = directory.path().canonicalize().unwrap();
+    OldStore::create(&root.join("database"), IDENTITY, &put("first"));
     let Some(trace) = run_traced("every_file_is_durable_before_it_counts", CALLS, &root) else { return };
 
     let mut order = order::Order::default();

@@ -1,7 +1,7 @@
 //! The driver without the feature `redb`: new stores work, and old ones are refused unchanged.
 //!
 //! `cargo test -p quorate-driver-tests --no-default-features --features without-redb --test without_redb`
-#![cfg(not(feature = "std"))]
+#![cfg(not(feature = "redb"))]
 
 use std::collections::BTreeMap;
 use std::fs;

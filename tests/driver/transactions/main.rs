@@ -8,6 +8,8 @@
 
 mod fixture;
 mod local;
+#[path = "../../support/old_store.rs"]
+mod old_store;
 mod remote;
 mod stopping;
 mod stores;

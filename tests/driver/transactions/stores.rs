@@ -1,7 +1,6 @@
 //! Stores that earlier releases wrote, and the bytes that later releases must read.
 
 use quorate::commit::{self, JOURNAL, Mode, Outcome, TxId, coordinator, participant};
-use quorate::driver::RedbStore;
 use quorate::driver::transactions::{BranchId, Setup, Status};
 use quorate::durable::{IDENTITY, Identity, Record};
 use quorate::id::{CellId, ClusterId, LogId, NodeId};
@@ -10,6 +9,7 @@ use serde::ser::SerializeTuple;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::fixture::{Account, answer, patient, wait};
+use crate::old_store::OldStore;
 
 const TX: TxId = TxId { coordinator: NodeId(1), number: 3 };
 
@@ -30,13 +30,13 @@ fn the_stores_of_plain_machines_are_resumed() {
             coordinator::Entry::Decided { tx: TX, mode, outcome, awaited: nodes.clone() },
         ),
     ];
-    RedbStore::create(&dir.path().join("1"), identity(1), &records).unwrap();
+    OldStore::create(&dir.path().join("1"), identity(1), &records);
     let prepared = participant::Entry::Prepared { tx: TX, mode, peers: nodes, work: 5_i64, heuristic: None };
     let records = [
         Record::Put { cell: IDENTITY, value: participant::Cell::Identity(identity(2)) },
         Record::append(JOURNAL, 1, prepared),
     ];
-    RedbStore::create(&dir.path().join("2"), identity(2), &records).unwrap();
+    OldStore::create(&dir.path().join("2"), identity(2), &records);
 
     let [(first, at_first), (second, at_second)] = [1, 2].map(|node| {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -95,7 +95,7 @@ fn the_layout_of_local_resources_is_stable() {
         Record::append(LogId(17), 1, Bytes(vec![127, 1, 1, 3, 0, 0, 0, 1, 1, 10])),
     ];
     let (dir, b, id) = (tempfile::tempdir().unwrap(), Account::default(), "quorate-00000000000000a7-2-1-3");
-    RedbStore::create(dir.path(), identity(1), &records).unwrap();
+    OldStore::create(dir.path(), identity(1), &records);
     b.state().prepared.insert(id.to_owned(), 5);
     let _running = patient(Setup::new()).resource("b", b.clone()).open(dir.path()).unwrap();
     wait("the commit", || b.state().balance == 5);

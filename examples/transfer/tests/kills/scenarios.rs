@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use quorate::commit::participant::{Cell, Entry};
 use quorate::commit::{JOURNAL, Outcome, TxId};
-use quorate::driver::RedbStore;
+use quorate::driver::WalStore;
 use quorate::durable::{IDENTITY, Identity, Record};
 use quorate::id::{ClusterId, NodeId};
 use quorate_transfer::branch::Branch;
@@ -284,7 +284,7 @@ fn the_store_and_the_names_of_an_earlier_release_are_resumed(cluster: &mut Clust
     };
     let records =
         [Record::Put { cell: IDENTITY, value: Cell::Identity(owner) }, Record::append(JOURNAL, 1, entry)];
-    RedbStore::create(dir.as_ref(), owner, &records).expect("it is created");
+    WalStore::create(dir.as_ref(), owner, &records).expect("it is created");
     let prepare =
         "BEGIN; UPDATE account SET balance = 7 WHERE name = 'y'; PREPARE TRANSACTION 'quorate-1-600'";
     cluster.connect(Bank::B).expect("the database is there").batch_execute(prepare).expect("it prepares");

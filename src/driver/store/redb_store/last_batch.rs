@@ -4,21 +4,16 @@
 //! correct after a crash in the middle of a write, but loses data if the commit had been acknowledged.
 //! Comparing the database with this number distinguishes the two cases.
 //!
-//! The file has two slots, each with a checksum. We write them alternately, after the batch is durable, and
-//! without an fsync. The number therefore survives if the process is killed, but a power cut may leave an
-//! older number or a torn slot. An unreadable slot is ignored.
-//!
-//! So damage to the last commit can go unnoticed after a power cut. The database's two-phase commit would narrow that
-//! gap, at the cost of a second sync for each batch. It would not close it: the bit that selects the valid commit has
-//! no checksum.
+//! The file has two slots, each with a checksum. A node wrote them alternately, after the batch was durable,
+//! and without an fsync. So a power cut may have left an older number or a torn slot, and we ignore a slot that
+//! is unreadable.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::PathBuf;
 
 pub(super) use crate::driver::runtime::directory::LAST_BATCH as FILE;
-use crate::driver::runtime::directory::{Access, DirectoryHandle, FileStatus};
-use crate::driver::runtime::files::locks;
+use crate::driver::runtime::directory::{Access, DirectoryHandle};
 use crate::driver::store::StoreError;
 use crate::wire;
 
@@ -31,29 +26,17 @@ const VALUE_BYTES: usize = 13;
 #[derive(Debug)]
 pub(super) struct LastBatch {
     file: File,
-    /// Whether the file was written since the last sync.
-    unsynced: bool,
 }
 
 impl LastBatch {
-    /// Locks the file, and creates it if it is missing, so that only one creation runs at a time. The lock lasts
-    /// until the file is closed.
-    pub(super) fn lock(directory: &DirectoryHandle) -> io::Result<File> {
+    /// Creates the file at its full length, for a store without any batch. Anything that an interrupted
+    /// creation left in the file is erased. The caller holds the lock of the database.
+    pub(super) fn create(directory: &DirectoryHandle) -> io::Result<()> {
         let file = directory.open_real_file(FILE, Access::Create)?;
-        locks::try_lock(&file, Access::Create)?;
-        Ok(file)
-    }
-
-    /// Initialises the locked `file` at its full length, with `number` as the last batch. Anything that an
-    /// interrupted creation left in the file is erased.
-    pub(super) fn create(file: File, number: u64) -> io::Result<Self> {
         file.set_len(0)?;
         file.set_len(SLOT_BYTES.saturating_mul(SLOTS))?;
-        let mut created = Self { file, unsynced: false };
-        created.write(number)?;
-        created.file.sync_all()?;
-        created.unsynced = false;
-        Ok(created)
+        Self { file }.write(0)?;
+        directory.sync()
     }
 
     /// Opens the file. `create` fsyncs it at its full length, so a power cut cannot leave it missing or
@@ -72,7 +55,7 @@ impl LastBatch {
         if len.len() < SLOT_BYTES.saturating_mul(SLOTS) {
             return Err(incomplete(path));
         }
-        Ok(Self { file, unsynced: false })
+        Ok(Self { file })
     }
 
     /// The highest number in a readable slot, if any.
@@ -89,39 +72,15 @@ impl LastBatch {
         Ok(last)
     }
 
-    /// Like [`write`](Self::write), but first recreates the file if another program has deleted, replaced or
-    /// truncated it. Otherwise we would keep acknowledging batches to a store that the next restart cannot
-    /// open.
-    pub(super) fn write_by_name(&mut self, directory: &DirectoryHandle, number: u64) -> io::Result<()> {
-        let length = SLOT_BYTES.saturating_mul(SLOTS);
-        if FileStatus::is_lost(directory.status(FILE), FileStatus::of(&self.file).ok(), length) {
-            self.file = directory.open_real_file(FILE, Access::Create)?;
-            self.file.set_len(length)?;
-            self.file.sync_all()?;
-            directory.sync()?;
-        }
-        self.write(number)
-    }
-
     /// Records that the batch with this number is durable.
     pub(super) fn write(&mut self, number: u64) -> io::Result<()> {
         let slot = number % SLOTS;
         let mut bytes = Vec::with_capacity(VALUE_BYTES);
         wire::encode_with_checksum(&number.to_le_bytes(), &place(slot), VALUE_BYTES, &mut bytes)
             .map_err(io::Error::other)?;
-        self.unsynced = true;
         self.file.seek(SeekFrom::Start(slot.saturating_mul(SLOT_BYTES)))?;
-        self.file.write_all(&bytes)
-    }
-}
-
-impl Drop for LastBatch {
-    /// Makes the number durable at a clean shutdown. If this sync fails, an older number may be left after a power
-    /// cut.
-    fn drop(&mut self) {
-        if self.unsynced {
-            let _ = self.file.sync_data();
-        }
+        self.file.write_all(&bytes)?;
+        self.file.sync_all()
     }
 }
 
@@ -141,8 +100,9 @@ mod tests {
     fn a_damaged_slot_leaves_the_number_before() {
         let directory = tempfile::tempdir().unwrap();
         let handle = DirectoryHandle::open(directory.path()).unwrap();
-        let mut last_batch = LastBatch::create(LastBatch::lock(&handle).unwrap(), 1).unwrap();
-        assert_eq!(last_batch.read().unwrap(), Some(1));
+        LastBatch::create(&handle).unwrap();
+        let mut last_batch = LastBatch::open(&handle).unwrap();
+        assert_eq!(last_batch.read().unwrap(), Some(0));
         for number in [6, 7] {
             last_batch.write(number).unwrap();
         }

@@ -1,68 +1,20 @@
 //! Migration of stores of format 1.
 //!
-//! Format 1 has the same tables, but no batch numbers. Such a store opens with batch number 0, and the transaction of
-//! batch 1 also sets the format. So a crash at any point leaves either the old store or the new one.
+//! Format 1 has the same tables as format 2, but no batch numbers, so such a store opens with batch number 0.
+//! Only Raft's values are encoded differently. Any other store can be copied to the write-ahead log as it is.
 //!
-//! Only Raft's values are encoded differently in format 1. Raft cannot recover from the old encoding, so in a
-//! Raft store, batch 1 is always the transaction that converts them.
-//!
-//! # Steps
-//! 1. Let every node catch up on the old release. A Raft node that has no store cannot return under its old id later.
-//! 2. Stop **all** nodes. The messages of the two releases differ, and nodes do not detect that.
-//! 3. Copy each directory. Leave free space of the same size for the migration.
-//! 4. Start the new program with **the same node ids and peers**. Do not run `init`. Format 1 does not name the voters, so the
-//!    first start stores the configured ones permanently.
-//!
-//! The examples need nothing else. Your Raft node must convert its store before recovery.
-//! Terms, votes and entries survive. The migration is one transaction: after a crash or an error, start again. The old release
-//! refuses a migrated store. A copy lacks all later votes and writes, so restore the copies of all nodes or of none.
-//!
-//! # Opening a store
-//! `RedbStore::open` suffices for sagas and transactions. A Raft node makes one
-//! more call before recovery, which has no effect on newer stores:
-//!
-//! | machine | call on the opened store |
-//! |---|---|
-//! | `Raft<C>` | `migrate_raft(&member)` |
-//! | `OnRaft<M>` | `migrate_on_raft::<M>(&member.raft)` |
-//! | Raft with a new type of commands, as in `examples/kv/src/migration.rs` | `migrate_raft_with(&member, convert)` |
-//!
-//! # Programs for format 1
-//! A program that was written for commit 4653545 needs these changes.
-//!
-//! - The driver needs the feature `std`. `RedbStore::open` takes an `Identity`, and only `RedbStore::create` creates a store.
-//! - `Machine::step` takes `&mut impl Context<Self>`. The machines of sagas take a `Member` in place of `Config::me`.
-//! - `Record::Append` and Raft's `Notice::Committed` contain several `entries`.
-//! - `raft::Command`, `commit::Work` and `saga::Data` are `quorate::Payload`. `ConfigError` is one struct.
-//! - Examples are packages: `cargo run -p kv`, `cargo run -p order-saga`.
-//!
-//! The table omits names that only occur in messages, records and checks.
-//!
-//! | module | old to new |
-//! |---|---|
-//! | `durable` | `Corrupt` to `RecoverError`, `Stored` to `DurableState`, `Misfit` to `ApplyError`, `agrees_with` to `check_durable_state` |
-//! | `machine` | `Held` to `AfterPersist`, `Free` to `Immediate`, `send_free` to `send_immediate`, `notify_free` to `notify_immediate` |
-//! | `ledger` | `Port` to `LedgerContext`, `port` to `context`, `is_waiting` to `has_pending`, `held` to `pending` |
-//! | `wire` | `seal` to `encode_with_checksum`, `unseal` to `decode_with_checksum` |
-//! | `driver` | `Busy` to `Full`, `hold` to `pause_writes`, `release` to `resume_writes`, `Options::{cluster,me}` to `identity`, `StoreError::Stopped` to `PreviousWriteFailed` |
-//! | `raft` | `Payload` to `EntryPayload`, `Notice::Leader` to `LeaderChanged`, `election` to `election_timeout`, `heartbeat` to `heartbeat_interval`, `noticed` to `applying` |
-//! | `on_raft` | `Outsider` to `GroupClient`, `ParticipantOutside` to `ParticipantGroupClient`, `name` to `machine_id`, `max_waiting` to `max_pending_steps`, `NotLeading` to `NotLeader`, `Busy` to `Full`, `Leads` to `LeadershipGained`, `Lapsed` to `LeadershipLost`, `Corrupt` to `RecoveryFailed` |
-//! | `commit` | `votes` to `vote_timeout`, `readiness` to `prepare_timeout`, `resend` to `resend_interval`, `Ready` to `Vote`, `Found` to `QueryOutcome`, `Apply` to `Commit`, `Undo` to `Abort`, `Notice::Outcome` to `Decided`, `Unknown` to `OutcomeUnknown`, `Cancelled` to `Accepted`, `Damage` to `HeuristicDamage`, `live` to `in_flight` |
-//! | `commit::paxos` | `common` to `commit`, `asked_first` to `initial_acceptors`, `ballot` to `ballot_timeout`, `linger` to `idle_timeout`, `open_max` to `max_open_transactions` |
-//! | `commit::tcc` | `retry` to `retry_interval`, `lapse` to `reservation_timeout`, `WriteOff` to `AbandonService`, `GiveUp` to `Abandon`, `activities` to `transactions` |
-//! | `saga` | `Outline` to `StepGraph`, `step` to `add_step`, `Key` to `IdempotencyKey`, `Standing` to `SagaState`, `Doubt` to `OnUnknownOutcome`, `attempts` to `max_attempts`, `backoff_max` to `max_backoff`, `Later` to `RetryLater`, `TurnedBack` to `CompensationStarted`, `Shelved` to `DefinitionMissing`, `Happened` to `Succeeded`, `Never` to `WithoutEffect`, `Overdue` to `DeadlineExceeded`, `floor` to `low_watermark` |
-//! | `saga::choreography` | `Name` to `GlobalSagaId`, `Over` to `Forgotten`, `republish` to `resend_interval` |
-//! | `resilience::breaker` | `Notice::Rejected` to `Refused`, `Ignored` to `FinishRefused`, `Lapsed` to `LeaseExpired`, `check` to `validate` |
+//! A Raft store is first converted in place. One transaction rewrites the values, sets the format to 2 and
+//! commits batch 1, so a crash at any point leaves a whole store of either format.
 
 use super::last_batch::LastBatch;
-use super::{Tables, io};
+use super::{RedbStore, io};
 use crate::driver::runtime::directory::DirectoryHandle;
 use crate::driver::store::StoreError;
 use crate::wire::DecodeError;
 
 pub(super) const FORMAT: u64 = 1;
 pub(super) const UNCONVERTED: &str =
-    "the store has format 1: call `migrate_raft` or `migrate_on_raft` on it before recovery";
+    "the store has format 1: call `migrate_raft` or `migrate_on_raft` on it, inside `WalStore::migrate`";
 const DOING: &str = "migrating the store from format 1";
 
 /// Creates the file for the number of the last batch. The caller holds the lock of the database.
@@ -77,13 +29,10 @@ pub(super) fn add_last_batch(directory: &DirectoryHandle) -> Result<(), StoreErr
     if acknowledged > Some(0) {
         return Ok(());
     }
-    LastBatch::lock(directory)
-        .and_then(|file| LastBatch::create(file, 0))
-        .map_err(|error| io(DOING, error))?;
-    directory.sync().map_err(|error| io(DOING, error))
+    LastBatch::create(directory).map_err(|error| io(DOING, error))
 }
 
-impl<V, E> Tables<V, E> {
+impl<V, E> RedbStore<V, E> {
     pub(super) const fn has_format_1(&self) -> bool {
         self.batch == 0
     }
@@ -102,14 +51,17 @@ mod raft {
     use serde::de::DeserializeOwned;
     use serde::{Deserialize, Serialize};
 
-    use super::super::{CELLS, ENTRIES, RedbStore, VALUE_BYTES_MAX, cell_place, entry_place};
-    use super::{DOING, StoreError, Tables, io};
+    use super::super::{BATCH, CELLS, ENTRIES, FORMAT, META, cell_place, entry_place};
+    use super::{DOING, LastBatch, RedbStore, StoreError, io};
     use crate::durable::{DurableState, IDENTITY, Identity, Record};
     use crate::id::{CellId, LogId, NodeId};
     use crate::on_raft::Replicated;
     use crate::raft::{Entry, EntryPayload, HARD_STATE, LOG, Member, Term};
     use crate::replicated::Data;
     use crate::wire;
+
+    /// The maximum length of one encoded cell or entry, in bytes: the limit of the database.
+    const VALUE_BYTES_MAX: usize = 3 << 30;
 
     #[derive(Serialize, Deserialize)]
     enum OldCell {
@@ -136,16 +88,17 @@ mod raft {
 
     impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> RedbStore<V, E> {
         /// Migrates the store of a [`Raft`](crate::raft::Raft) node from format 1, with its term, vote and entries. Call
-        /// it between opening and recovery. It has no effect on a newer store, and a crash undoes it entirely.
+        /// it inside [`WalStore::migrate`](crate::driver::WalStore::migrate). It has no effect on a newer store, and a crash
+        /// undoes it entirely.
         ///
-        /// Stop all nodes of the old release first. Format 1 does not name the voters, so those of `member` are stored:
-        /// they must be the voters that the cluster has run with.
+        /// Stop all nodes of the old release first: their messages differ from ours, and nodes do not detect that. Format 1 does
+        /// not name the voters, so those of `member` are stored. They must be the voters that the cluster has run with.
         ///
         /// # Errors
         /// [`StoreError::Migration`] if `member` or the types do not fit the store. It then still has format 1.
         /// [`StoreError::Io`] if the disk failed.
         pub fn migrate_raft(&mut self, member: &Member) -> Result<(), StoreError> {
-            self.tables().map_or(Ok(()), |tables| tables.migrate(member, |_, bytes, _| Some(bytes.to_vec())))
+            self.convert(member, |_, bytes, _| Some(bytes.to_vec()))
         }
 
         /// As [`migrate_raft`](Self::migrate_raft), for a replica of [`OnRaft<M>`](crate::on_raft::OnRaft).
@@ -175,8 +128,7 @@ mod raft {
             member: &Member,
             convert: impl Fn(Old) -> Option<New>,
         ) -> Result<(), StoreError> {
-            let Some(tables) = self.tables() else { return Ok(()) };
-            tables.migrate(member, |side, bytes, place| {
+            self.convert(member, |side, bytes, place| {
                 let (term, command): OldEntry<Old> = side.decode(bytes, place)?;
                 let payload = match command {
                     Some(command) => EntryPayload::Command(convert(command)?),
@@ -185,43 +137,56 @@ mod raft {
                 side.encode(&Entry { term, payload }, place)
             })
         }
-    }
 
-    impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> Tables<V, E> {
         /// Converts Raft's cells and entries in one transaction. `convert` receives an encoded entry and its
         /// place (the key bytes that its checksum covers), and returns the new encoding.
-        fn migrate(
+        fn convert(
             &mut self,
             member: &Member,
             convert: impl Fn(Side, &[u8], &[u8]) -> Option<Vec<u8>>,
         ) -> Result<(), StoreError> {
-            // The format number alone does not show that Raft's values were converted, because any write
-            // after opening bumps it, including the application's own. So also check that Raft's identity
-            // cell can be decoded.
+            // The format number alone does not show that Raft's values were converted, because earlier
+            // releases raised it with any write, including the application's own. So also check that Raft's
+            // identity cell can be decoded.
             if !self.has_format_1() && self.cell(IDENTITY).is_ok() {
                 return Ok(());
             }
             member.config.validate(member.me).map_err(|error| refuse(error.to_string()))?;
-            let indexes = self.logs.get(&LOG).and_then(|log| Some(log.first..log.end()?)).unwrap_or_default();
-            self.write_batch(|store| {
-                let write = store.begin()?;
-                let side = convert_cells::<V>(&write, member)?;
-                let mut entries = write.open_table(ENTRIES).map_err(|error| io(DOING, error))?;
-                for index in indexes {
-                    let (key, place) = ((LOG.0, index), entry_place(LOG, index));
-                    let new = entries
-                        .get(key)
-                        .map_err(|error| io(DOING, error))?
-                        .and_then(|old| convert(side, old.value(), &place))
-                        .filter(|new| wire::decode_from_storage::<E>(new, &place).is_ok())
-                        .ok_or_else(|| {
-                            refuse(format!("entry {index} is unreadable: check the type of the commands"))
-                        })?;
-                    entries.insert(key, new.as_slice()).map_err(|error| io(DOING, error))?;
-                }
-                drop(entries);
-                store.commit(write)
-            })
+            let indexes = self
+                .logs
+                .get(&LOG)
+                .and_then(|log| Some(log.first..log.first.checked_add(log.length)?))
+                .unwrap_or_default();
+            let write = self.begin()?;
+            let side = convert_cells::<V>(&write, member)?;
+            let mut entries = write.open_table(ENTRIES).map_err(|error| io(DOING, error))?;
+            for index in indexes {
+                let (key, place) = ((LOG.0, index), entry_place(LOG, index));
+                let new = entries
+                    .get(key)
+                    .map_err(|error| io(DOING, error))?
+                    .and_then(|old| convert(side, old.value(), &place))
+                    .filter(|new| wire::decode_from_storage::<E>(new, &place).is_ok())
+                    .ok_or_else(|| {
+                        refuse(format!("entry {index} is unreadable: check the type of the commands"))
+                    })?;
+                entries.insert(key, new.as_slice()).map_err(|error| io(DOING, error))?;
+            }
+            drop(entries);
+            self.commit(write)
+        }
+
+        /// Commits `write` as the next batch, in format 2.
+        fn commit(&mut self, write: WriteTransaction) -> Result<(), StoreError> {
+            let batch = self.batch.saturating_add(1);
+            let mut meta = write.open_table(META).map_err(|error| io(DOING, error))?;
+            for (name, value) in [(BATCH, batch), ("format", FORMAT)] {
+                meta.insert(name, value).map_err(|error| io(DOING, error))?;
+            }
+            drop(meta);
+            write.commit().map_err(|error| io(DOING, error))?;
+            self.batch = batch;
+            LastBatch::open(&self.directory)?.write(batch).map_err(|error| io(DOING, error))
         }
     }
 

@@ -2,6 +2,7 @@
 //! rejected store, so every later attempt to open it fails too.
 
 use core::any::Any;
+use core::marker::PhantomData;
 use std::io::ErrorKind;
 use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
@@ -15,12 +16,11 @@ use redb::{
 
 use super::last_batch::LastBatch;
 use super::staged::Staged;
-use super::{BATCH, CACHE_BYTES, FILE, FORMAT, META, RedbStore, Tables, io, migration, read_bounds};
+use super::{BATCH, CACHE_BYTES, FILE, FORMAT, META, RedbStore, io, migration, read_bounds};
 use crate::driver::runtime::catch_unwind;
 use crate::driver::runtime::directory::{Access, DirectoryHandle};
 use crate::driver::store::StoreError;
 use crate::driver::store::directory::open_directory;
-use crate::driver::store::wal_store::{WalStore, open_tables};
 use crate::durable::Identity;
 use crate::id::{ClusterId, NodeId};
 
@@ -32,75 +32,41 @@ const RECOVERY_REQUIRED: u8 = 2;
 const TWO_PHASE_COMMIT: u8 = 4;
 
 impl<V, E> RedbStore<V, E> {
-    /// Opens the store of the node `identity` in `directory`. Never creates a store: see [`create`](Self::create).
-    ///
-    /// Reads and checks the whole file, so the time depends on its size.
-    ///
-    /// The first write migrates a store of format 1. Nodes of Raft call `migrate_raft` or `migrate_on_raft` first.
-    ///
-    /// If the directory belongs to a [`WalStore`], for example after a migration, the result reads and writes that store.
-    ///
-    /// # Errors
-    /// [`StoreError`]: the store is missing, incomplete or damaged, lacks an acknowledged batch, is open
-    /// already, belongs to another node or cluster, has an unknown format, or the disk failed. A refused
-    /// store is unchanged, so it is refused at every later attempt too.
-    pub fn open(directory: &Path, identity: Identity) -> Result<Self, StoreError> {
-        Self::open_with_cache(directory, identity, CACHE_BYTES)
-    }
-
-    /// As [`open`](Self::open), with `cache_bytes` of memory for cached pages.
-    ///
-    /// # Errors
-    /// As [`open`](Self::open).
-    pub fn open_with_cache(
-        directory: &Path,
-        identity: Identity,
-        cache_bytes: usize,
-    ) -> Result<Self, StoreError> {
-        let opening = Opening::new(directory, identity, cache_bytes)?;
-        match open_tables(directory, || opening.open(opening.backend()?))? {
-            Some(tables) => Ok(Self::of_tables(tables)),
-            None => WalStore::open_migrated(directory, identity).map(Self::of_wal),
-        }
-    }
-}
-
-impl<V, E> Tables<V, E> {
+    /// Opens the store of the node `identity` for a migration. Reads and checks the whole file.
     pub(in crate::driver) fn open(directory: &Path, identity: Identity) -> Result<Self, StoreError> {
-        let opening = Opening::new(directory, identity, CACHE_BYTES)?;
+        let opening = Opening::new(directory, identity)?;
         opening.open(opening.backend()?)
     }
 
     /// Opens the store read-only, whichever node it belongs to, and sets `identity` to that node. The writes
     /// that redb makes while opening stay in memory.
     pub(in crate::driver) fn inspect(directory: &Path, identity: &mut Identity) -> Result<Self, StoreError> {
-        let opening = Opening::new(directory, *identity, CACHE_BYTES)?;
+        let opening = Opening::new(directory, *identity)?;
         opening.guard(|| {
             let (_, database) = opening.stage(opening.backend()?)?;
             let format;
             (format, *identity) = opening.read_identity(&database)?;
-            let tables = opening.read(database)?;
+            let store = opening.read(database)?;
             if format != migration::FORMAT {
-                opening.check_last_batch(&mut LastBatch::open(&opening.directory)?, tables.batch)?;
+                opening.check_last_batch(store.batch)?;
             }
-            Ok(tables)
+            Ok(store)
         })
     }
 }
 
-/// The expected identity of a store, and how to open it.
+/// The location of a store, and its expected identity.
 pub(super) struct Opening {
     directory: DirectoryHandle,
     /// The file of the database, for messages.
     path: PathBuf,
     identity: Identity,
-    cache_bytes: usize,
 }
 
 impl Opening {
-    pub(super) fn new(directory: &Path, identity: Identity, cache_bytes: usize) -> Result<Self, StoreError> {
+    pub(super) fn new(directory: &Path, identity: Identity) -> Result<Self, StoreError> {
         let path = directory.join(FILE);
-        Ok(Self { directory: open_directory(directory, FILE)?, path, identity, cache_bytes })
+        Ok(Self { directory: open_directory(directory, FILE)?, path, identity })
     }
 
     fn backend(&self) -> Result<FileBackend, StoreError> {
@@ -119,28 +85,22 @@ impl Opening {
     }
 
     /// Opens the store on `backend`. Changes nothing there if the store is refused.
-    pub(super) fn open<V, E>(&self, backend: impl StorageBackend) -> Result<Tables<V, E>, StoreError> {
+    pub(super) fn open<V, E>(&self, backend: impl StorageBackend) -> Result<RedbStore<V, E>, StoreError> {
         self.guard(|| {
             let (staged, database) = self.stage(backend)?;
             let (format, found) = self.read_identity(&database)?;
             if found != self.identity {
                 return Err(StoreError::Foreign { found });
             }
-            let mut tables = self.read(database)?;
+            let store = self.read(database)?;
             if format == migration::FORMAT {
                 migration::add_last_batch(&self.directory)?;
             }
-            // Open this file only after checking the format. A store of another format may not have it, and
-            // should be reported as an unknown format rather than as incomplete.
-            let mut last_batch = LastBatch::open(&self.directory)?;
-            let acknowledged = self.check_last_batch(&mut last_batch, tables.batch)?;
-
+            // Read the number only after checking the format. A store of another format may not have that file,
+            // and should be reported as an unknown format rather than as incomplete.
+            self.check_last_batch(store.batch)?;
             staged.release().map_err(|error| io(DOING, error))?;
-            if acknowledged != Some(tables.batch) {
-                last_batch.write(tables.batch).map_err(|error| io(DOING, error))?;
-            }
-            tables.last_batch = Some(last_batch);
-            Ok(tables)
+            Ok(store)
         })
     }
 
@@ -156,19 +116,18 @@ impl Opening {
         Ok((staged.clone(), self.check_pages(staged)?))
     }
 
-    fn read<V, E>(&self, database: Database) -> Result<Tables<V, E>, StoreError> {
+    fn read<V, E>(&self, database: Database) -> Result<RedbStore<V, E>, StoreError> {
         let (logs, batch) = (read_bounds(&database)?, read_meta(&database, BATCH)?.unwrap_or(0));
-        Ok(Tables { batch, logs, ..Tables::new(database, self.directory.clone(), None) })
+        Ok(RedbStore { database, directory: self.directory.clone(), batch, logs, values: PhantomData })
     }
 
-    /// Fails if `file` records an acknowledged batch later than `found`, the last batch in the database.
-    /// Otherwise returns the recorded number.
-    fn check_last_batch(&self, file: &mut LastBatch, found: u64) -> Result<Option<u64>, StoreError> {
-        match file.read().map_err(|error| io(DOING, error))? {
+    /// Fails if a batch later than `found`, the last one in the database, was acknowledged.
+    fn check_last_batch(&self, found: u64) -> Result<(), StoreError> {
+        match LastBatch::open(&self.directory)?.read().map_err(|error| io(DOING, error))? {
             Some(acknowledged) if found < acknowledged => {
                 Err(StoreError::LostBatch { path: self.path.clone(), found, acknowledged })
             }
-            acknowledged => Ok(acknowledged),
+            _ => Ok(()),
         }
     }
 
@@ -177,7 +136,7 @@ impl Opening {
         let repaired = Arc::new(AtomicBool::new(false));
         let repairing = Arc::clone(&repaired);
         let mut builder = Database::builder();
-        builder.set_cache_size(self.cache_bytes);
+        builder.set_cache_size(CACHE_BYTES);
         builder.set_repair_callback(move |_| repairing.store(true, Ordering::Relaxed));
         let mut database =
             builder.create_with_backend(backend).map_err(|error| open_error(error, &self.path))?;

@@ -11,8 +11,8 @@ use super::index::{Index, Log};
 use super::installation::{DOING, begin, discard, is_installed, publish, write_notice};
 use super::volume::{Access, Directory, Volume};
 use super::{FORMAT, Format, Sizes, Wal, WalStore, failed};
-use crate::driver::store::redb_store::{RedbStore, Tables};
-use crate::driver::store::{Store, StoreError};
+use crate::driver::store::StoreError;
+use crate::driver::store::redb_store::RedbStore;
 use crate::durable::{Identity, Record};
 use crate::id::CellId;
 
@@ -20,34 +20,34 @@ use crate::id::CellId;
 const COPY_BYTES: usize = 1 << 20;
 
 impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> WalStore<V, E> {
-    /// Migrates the directory of a [`RedbStore`], after `prepare` has run on it. Has no effect on a migrated directory.
-    /// A Raft node with a store of format 1 calls `migrate_raft` or one of its variants in `prepare`.
+    /// Migrates a store of format 1 or 2, after `prepare` has run on it. Has no effect on a migrated directory.
+    /// [`open`](Self::open) also migrates, so you need this only for a Raft node with a store of format 1. It calls
+    /// `migrate_raft` or one of its variants in `prepare`.
     ///
     /// The migration copies all values, so it needs free space for them, and `V` and `E` must be their real types. After
     /// a crash at any point, it continues or begins again. Afterwards, releases without `WalStore` refuse the directory.
     ///
     /// # Errors
-    /// As [`open`](Self::open), and the error of `prepare`. If the copy fails, the old store remains in use.
+    /// As [`open`](Self::open), and the error of `prepare`. If the copy fails, the old store keeps its content, and
+    /// you can try again.
     pub fn migrate(
         directory: &Path,
         identity: Identity,
         prepare: impl FnOnce(&mut RedbStore<V, E>) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        let mut old = match open_tables(directory, || Tables::open(directory, identity))? {
-            Some(tables) => RedbStore::of_tables(tables),
-            None => return Ok(()),
+        let Some(mut old) = open_database(directory, || RedbStore::open(directory, identity))? else {
+            return Ok(());
         };
         prepare(&mut old)?;
-        let Some(old) = old.tables() else { return Ok(()) };
-        migrate(Directory::boxed(old.directory().clone()), Sizes::DEFAULT, identity, old)
+        migrate(Directory::boxed(old.directory().clone()), Sizes::DEFAULT, identity, &old)
     }
 }
 
 /// Calls `open` for the database in `directory`. `None` if a write-ahead log has superseded the database.
-pub(in crate::driver) fn open_tables<V, E>(
+pub(super) fn open_database<V, E>(
     directory: &Path,
-    open: impl FnOnce() -> Result<Tables<V, E>, StoreError>,
-) -> Result<Option<Tables<V, E>>, StoreError> {
+    open: impl FnOnce() -> Result<RedbStore<V, E>, StoreError>,
+) -> Result<Option<RedbStore<V, E>>, StoreError> {
     if is_installed(&*Directory::existing(directory)?)? {
         return Ok(None);
     }
@@ -63,7 +63,7 @@ pub(super) fn migrate<V: Serialize + DeserializeOwned, E: Serialize + Deserializ
     volume: Box<dyn Volume>,
     sizes: Sizes,
     identity: Identity,
-    old: &mut Tables<V, E>,
+    old: &RedbStore<V, E>,
 ) -> Result<(), StoreError> {
     let head = Head::create(head::lock(&*volume, head::UNFINISHED, Access::Create)?, identity, Format::Plain);
     // Carry over each log's first index, so that even an empty log still knows the index of its next entry.
@@ -74,15 +74,15 @@ pub(super) fn migrate<V: Serialize + DeserializeOwned, E: Serialize + Deserializ
         sizes,
         Catalog::plain(Index { logs, ..Index::default() }),
     )?;
-    // If the copy fails, delete what we wrote. The database stays in use, and if the disk is full, it needs
-    // that space back.
+    // If the copy fails, delete what we wrote. The database still has the data, and a full disk needs that
+    // space back.
     copy(old, &mut wal).inspect_err(|_| drop(discard(&*wal.volume)))?;
     old.supersede()?;
     publish(&*wal.volume, wal.head.format).map_err(failed(DOING))
 }
 
 fn copy<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned>(
-    old: &Tables<V, E>,
+    old: &RedbStore<V, E>,
     wal: &mut Wal,
 ) -> Result<(), StoreError> {
     let mut cells = Vec::<Record<V, E>>::new();
@@ -93,8 +93,7 @@ fn copy<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned>(
     for (log, first) in old.first_indices() {
         let mut next = Some(first);
         while let Some(index) = next {
-            let mut entries = Vec::new();
-            old.load(log, index..=u64::MAX, COPY_BYTES, &mut entries)?;
+            let entries = old.read_entries(log, index, COPY_BYTES)?;
             next = index.checked_add(entries.len() as u64).filter(|_| !entries.is_empty());
             wal.write::<V, E>(&[Record::Append { log, index, entries: entries.into() }], true)?;
         }

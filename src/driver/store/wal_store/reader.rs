@@ -11,14 +11,14 @@ use super::volume::Directory;
 use super::{Sizes, WalStore};
 use crate::driver::store::StoreError;
 #[cfg(feature = "redb")]
-use crate::driver::store::redb_store::Tables;
+use crate::driver::store::redb_store::RedbStore;
 use crate::durable::{DurableState, Identity, RecoverError};
 use crate::id::{CellId, LogId};
 #[cfg(feature = "redb")]
 use crate::id::{ClusterId, NodeId};
 
-/// The store of a stopped node, opened only for reading: that of a [`WalStore`], or with the feature `redb` that of a
-/// `RedbStore`.
+/// The store of a stopped node, opened only for reading: that of a [`WalStore`], or with the feature `redb` one of
+/// format 1 or 2.
 ///
 /// It checks the store as opening does, but changes no byte and migrates nothing. While it exists, the node cannot start.
 pub struct StoreReader<V, E> {
@@ -29,7 +29,7 @@ pub struct StoreReader<V, E> {
 enum Source<V, E> {
     Wal(Box<WalStore<V, E>>),
     #[cfg(feature = "redb")]
-    Tables(Box<Tables<V, E>>),
+    Database(Box<RedbStore<V, E>>),
 }
 
 impl<V, E> StoreReader<V, E> {
@@ -41,9 +41,9 @@ impl<V, E> StoreReader<V, E> {
         #[cfg(feature = "redb")]
         {
             let mut identity = Identity { cluster: ClusterId(0), node: NodeId(0) };
-            if let Some(tables) = super::open_tables(directory, || Tables::inspect(directory, &mut identity))?
-            {
-                return Ok(Self { identity, source: Source::Tables(Box::new(tables)) });
+            let inspect = || RedbStore::inspect(directory, &mut identity);
+            if let Some(database) = super::migration::open_database(directory, inspect)? {
+                return Ok(Self { identity, source: Source::Database(Box::new(database)) });
             }
         }
         #[cfg(not(feature = "redb"))]
@@ -64,7 +64,7 @@ impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> StoreRead
         match &self.source {
             Source::Wal(store) => &**store,
             #[cfg(feature = "redb")]
-            Source::Tables(tables) => &**tables,
+            Source::Database(database) => &**database,
         }
     }
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use quorate::driver::running::RunningNode;
 use quorate::driver::service::{BackupError, Batch, DiskStateMachine, Fallible, GroupError, Service, Setup};
-use quorate::driver::{RedbStore, StartError, StoreError, WalStore};
+use quorate::driver::{StartError, StoreError, WalStore};
 use quorate::id::{GroupId, NodeId};
 use quorate::raft::Index;
 use quorate::replicated::StateMachine;
@@ -112,7 +112,6 @@ fn a_program_refuses_the_directory_of_another() {
     assert_start_refused(setup().start::<Prices>(data));
     assert_start_refused(setup().start::<Unnamed>(data));
     assert_start_refused(setup().start_with::<Prices>(WalStore::open(data, identity).unwrap()));
-    assert_start_refused(setup().start_with::<Prices>(RedbStore::open(data, identity).unwrap()));
     assert_has_the_sum(setup().start::<Stock>(data));
 }
 

@@ -6,12 +6,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate::driver::service::{Service, Setup};
-use quorate::driver::{Store, sharding};
+use quorate::driver::sharding;
 use quorate::id::{ClusterId, GroupId, NodeId};
 use quorate::raft::Index;
 use quorate::replicated::StateMachine;
 
-use crate::{IDENTITY, Redb, Wal, put};
+use crate::{IDENTITY, Wal};
 
 pub(super) const CLAIMS: &str = "claims";
 /// Each command begins with this text and four digits.
@@ -33,7 +33,6 @@ pub(super) const KINDS_OF_FILES: &[&str] = &[
     "host/.snap",
     "shards/layout",
     "database/quorate.redb",
-    "database/last-batch",
     "database/.log",
 ];
 const ME: NodeId = NodeId(1);
@@ -139,15 +138,8 @@ fn host(directory: &Path, client: &mut Client) {
     client.relies_on(directory);
 }
 
-/// A store of format 2, and its migration.
+/// Migrates the store of format 2 that was written before the trace began.
 fn database(directory: &Path, client: &mut Client) {
-    Redb::create(directory, IDENTITY, &put("first")).unwrap();
-    client.relies_on(directory);
-    let mut store = Redb::open(directory, IDENTITY).unwrap();
-    store.write(&put("second")).unwrap();
-    client.relies_on(&directory.join("quorate.redb"));
-    drop(store);
-    client.relies_on(directory);
     drop(Wal::open(directory, IDENTITY).unwrap());
     client.relies_on(directory);
 }

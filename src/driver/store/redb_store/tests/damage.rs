@@ -25,11 +25,11 @@ fn copied(killed: bool, entries: u64) -> Copied {
     let mut image = Image::default();
     for _ in 0..40 {
         let records: Vec<_> = (0..5).map(|_| record_that_fits(&mut image, &mut entropy)).collect();
-        store.write(&records).unwrap();
+        store.write(&records);
     }
     let append = |index| Record::append(LOG, index, 7);
     let records: Vec<_> = (1..=entries).map(append).collect();
-    store.write(&records).unwrap();
+    store.write(&records);
     records.into_iter().for_each(|record| image.apply(record).unwrap());
     let copy = || Copied {
         database: fs::read(directory.path().join(FILE)).unwrap(),
@@ -41,15 +41,6 @@ fn copied(killed: bool, entries: u64) -> Copied {
     }
     drop(store);
     copy()
-}
-
-pub(super) fn record_that_fits(image: &mut Image<u32, u32>, entropy: &mut Rng) -> Record<u32, u32> {
-    loop {
-        let record = record(image, entropy);
-        if image.apply(record.clone()).is_ok() {
-            return record;
-        }
-    }
 }
 
 /// Flips each of `bits` in the database, one at a time. Returns how often the store was refused, by kind of error.

@@ -1,8 +1,7 @@
-//! An in-memory disk that tests can copy, damage and make fail, and that records every write.
+//! An in-memory disk that tests can copy and damage, and that records every write.
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use redb::StorageBackend;
@@ -43,8 +42,6 @@ pub(super) struct Memory {
     directory: PathBuf,
     bytes: Arc<Mutex<Vec<u8>>>,
     changes: Arc<Mutex<Vec<Change>>>,
-    /// Whether syncs fail.
-    pub(super) fails: Arc<AtomicBool>,
 }
 
 impl Memory {
@@ -62,8 +59,8 @@ impl Memory {
         self.open_as()
     }
 
-    pub(super) fn open_as<V, E>(&self) -> Result<Tables<V, E>, StoreError> {
-        Opening::new(&self.directory, IDENTITY, 1 << 20)?.open(self.clone())
+    pub(super) fn open_as<V, E>(&self) -> Result<RedbStore<V, E>, StoreError> {
+        Opening::new(&self.directory, IDENTITY)?.open(self.clone())
     }
 
     pub(super) fn bytes(&self) -> Vec<u8> {
@@ -100,9 +97,6 @@ impl StorageBackend for Memory {
     }
 
     fn sync_data(&self) -> Result<(), redb::BackendError> {
-        if self.fails.load(Ordering::SeqCst) {
-            return Err(io::Error::other("as the test asked").into());
-        }
         self.change(Change::Sync { last_batch: fs::read(self.directory.join(last_batch::FILE))? });
         Ok(())
     }

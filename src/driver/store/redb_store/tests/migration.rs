@@ -24,7 +24,7 @@ fn write_format_1(directory: &Path) {
             entries: (1..=300_u64).map(|command| (4_u64, Some(command))).collect(),
         },
     ];
-    RedbStore::create(directory, IDENTITY, &records).unwrap();
+    OldStore::create(directory, IDENTITY, &records);
     fs::remove_file(directory.join(last_batch::FILE)).unwrap();
     let database = Database::open(directory.join(FILE)).unwrap();
     let write = database.begin_write().unwrap();
@@ -39,8 +39,7 @@ fn migrate(store: &mut RaftStore) {
         Member { me: IDENTITY.node, config: Config::new(IDENTITY.cluster, [1, 2, 3].map(NodeId)).into() };
     store.migrate_raft_with(&member, |command: u64| Some(command + 1000)).unwrap();
     assert_eq!(store.cell(HARD_STATE), Ok(Some(Cell::HardState { term: Term(5), vote: Some(NodeId(3)) })));
-    let mut entries = Vec::new();
-    store.load(LOG, 1..=u64::MAX, usize::MAX, &mut entries).unwrap();
+    let entries = store.read_entries(LOG, 1, usize::MAX).unwrap();
     assert!(entries.iter().all(|entry| entry.term == Term(4)));
     assert!(entries.iter().filter_map(Entry::command).copied().eq(1001..=1300));
     Raft::recover(member, store, 0).unwrap();
@@ -52,12 +51,12 @@ fn a_migration_survives_a_power_cut_at_any_point() {
     write_format_1(directory.path());
     let disk = Memory::copy(directory.path());
     let durable = disk.bytes();
-    migrate(&mut RaftStore::of_tables(disk.open_as().unwrap()));
+    migrate(&mut disk.open_as().unwrap());
     let mut seen = [false; 2];
-    let check = |store: Tables<_, _>, complete: bool| {
+    let check = |mut store: RaftStore, complete: bool| {
         assert!(!(complete && store.has_format_1()));
         seen[usize::from(store.has_format_1())] = true;
-        migrate(&mut RaftStore::of_tables(store));
+        migrate(&mut store);
     };
     cut_everywhere(durable, &disk.take_changes(), &mut Vec::new(), &mut Rng::seeded(1), check);
     assert_eq!(seen, [true; 2]);

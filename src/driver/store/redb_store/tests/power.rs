@@ -55,7 +55,7 @@ pub(super) fn cut_everywhere<V, E>(
     changes: &[Change],
     last_batches: &mut Vec<Vec<u8>>,
     entropy: &mut Rng,
-    mut check: impl FnMut(Tables<V, E>, bool),
+    mut check: impl FnMut(RedbStore<V, E>, bool),
 ) {
     let directory = tempfile::tempdir().unwrap();
     for pending in changes.split_inclusive(|change| matches!(change, Change::Sync { .. })) {
@@ -78,39 +78,19 @@ pub(super) fn cut_everywhere<V, E>(
 }
 
 #[test]
-fn a_power_cut_loses_nothing_acknowledged_and_is_never_refused() {
+fn a_power_cut_while_a_killed_store_is_repaired_loses_nothing() {
     let directory = tempfile::tempdir().unwrap();
-    drop(create(directory.path()));
-    let mut disk = Memory::copy(directory.path());
-    let last_batch = || fs::read(directory.path().join(last_batch::FILE)).unwrap();
-    let mut last_batches = vec![last_batch()];
+    let mut old = create(directory.path());
     let mut entropy = Rng::seeded(1);
-    let (mut image, mut early) = (Image::default(), 0);
+    let mut image = Image::default();
     for _ in 0..3 {
-        // Open the store. After the first round, this repairs the file of a killed process.
+        let records: Vec<_> = (0..160).map(|_| record_that_fits(&mut image, &mut entropy)).collect();
+        old.write(&records);
+        // The old store is still open, so this is the file of a killed process.
+        let disk = Memory::copy(directory.path());
         let durable = disk.bytes();
-        let mut store = disk.open().unwrap();
+        drop(disk.open().unwrap());
         let same = |store: Disk, _| assert_same(&store, &image);
-        cut_everywhere(durable, &disk.take_changes(), &mut last_batches, &mut entropy, same);
-        for _ in 0..8 {
-            let (durable, acknowledged) = (disk.bytes(), image.clone());
-            let count = 1 + entropy.next_u32() % 40;
-            let records = (0..count).map(|_| damage::record_that_fits(&mut image, &mut entropy));
-            store.write(&records.collect::<Vec<_>>()).unwrap();
-            let (changes, batch) = (disk.take_changes(), store.batch);
-            let complete_or_not = |store: Disk, complete: bool| {
-                let is_new = store.batch == batch;
-                assert!(is_new || !complete, "an acknowledged batch is lost");
-                assert_same(&store, if is_new { &image } else { &acknowledged });
-                early += usize::from(is_new && !complete);
-            };
-            cut_everywhere(durable, &changes, &mut last_batches, &mut entropy, complete_or_not);
-            last_batches.push(last_batch());
-        }
-        // The process is killed: the database does not close its file.
-        let killed = disk.bytes();
-        drop(store);
-        disk = Memory::new(killed, directory.path());
+        cut_everywhere(durable, &disk.take_changes(), &mut Vec::new(), &mut entropy, same);
     }
-    assert!(early > 0, "all that was written was lost before every sync");
 }

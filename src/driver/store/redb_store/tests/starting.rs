@@ -1,4 +1,4 @@
-//! Creates and opens stores, and checks which ones are refused.
+//! Opens stores, and checks which ones are refused.
 
 use std::path::PathBuf;
 
@@ -48,50 +48,6 @@ fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[test]
-fn a_store_is_created_once_and_only_in_an_empty_directory() {
-    let directory = tempfile::tempdir().unwrap();
-    let path = directory.path().join("data/node-1");
-    assert!(matches!(refused(&path), StoreError::Missing { .. }));
-    assert!(!path.exists());
-    let first = [Record::Put { cell: CellId(1), value: 7 }, Record::append(LogId(0), 1, 8)];
-    Public::create(&path, IDENTITY, &first).unwrap();
-    let mut image = Image::default();
-    first.into_iter().for_each(|record| image.apply(record).unwrap());
-    assert_same(&open(&path).unwrap(), &image);
-
-    let before = contents(&path);
-    for name in [FILE, last_batch::FILE, "notes.txt"] {
-        let refused = Public::create(&path, IDENTITY, &[]).unwrap_err();
-        assert!(matches!(refused, StoreError::Exists { .. }), "{refused}");
-        assert_eq!(contents(&path), before);
-        // Even a single file must prevent the creation, because it may be what remains of a partly lost
-        // store.
-        contents(&path).keys().for_each(|path| fs::remove_file(path).unwrap());
-        fs::write(path.join(name), "").unwrap();
-        assert!(matches!(Public::create(&path, IDENTITY, &[]), Err(StoreError::Exists { .. })), "{name}");
-        fs::remove_file(path.join(name)).unwrap();
-        before.iter().for_each(|(path, bytes)| fs::write(path, bytes).unwrap());
-    }
-}
-
-#[test]
-fn an_interrupted_creation_leaves_no_store_and_can_be_repeated() {
-    let directory = tempfile::tempdir().unwrap();
-    let misfit = [3, 5].map(|index| Record::append(LogId(0), index, 0));
-    let create = |records: &[_]| Public::create(directory.path(), IDENTITY, records);
-    for _ in 0..2 {
-        assert!(matches!(create(&misfit), Err(StoreError::Apply { .. })));
-        assert!(matches!(refused(directory.path()), StoreError::Missing { .. }));
-    }
-    for (path, bytes) in contents(directory.path()) {
-        fs::write(path, &bytes[..bytes.len() / 3]).unwrap();
-    }
-    create(&misfit[..1]).unwrap();
-    assert_eq!(open(directory.path()).unwrap().batch, 1);
-    assert_eq!(contents(directory.path()).len(), 2);
-}
-
-#[test]
 fn a_store_that_lost_a_file_or_its_content_is_refused_for_good() {
     let directory = tempfile::tempdir().unwrap();
     drop(create(directory.path()));
@@ -129,11 +85,9 @@ fn an_older_database_than_was_acknowledged_is_refused_for_good() {
     let directory = tempfile::tempdir().unwrap();
     let mut store = create(directory.path());
     let put = |value| [Record::Put { cell: CellId(0), value }];
-    store.write(&put(1)).unwrap();
-    drop(store);
+    store.write::<u32, u32>(&put(1));
     let older = fs::read(directory.path().join(FILE)).unwrap();
-    let mut store = open(directory.path()).unwrap();
-    store.write(&put(2)).unwrap();
+    store.write(&put(2));
     drop(store);
     fs::write(directory.path().join(FILE), older).unwrap();
     let before = contents(directory.path());

@@ -5,7 +5,7 @@ use std::fs;
 
 use super::*;
 #[cfg(feature = "redb")]
-use crate::driver::store::redb_store::{RedbStore, Tables};
+use crate::driver::store::{old_store::OldStore, redb_store::RedbStore};
 
 /// Runs `run` on a copy of `volume` without faults, and then twice for each I/O call that it made: once with
 /// the process dying at that call, and once with only that call failing. Passes each outcome to `check`.
@@ -140,12 +140,12 @@ pub(super) fn save(files: &Files) -> tempfile::TempDir {
 #[test]
 fn a_migration_survives_a_crash_at_any_call() {
     let original = tempfile::tempdir().unwrap();
-    RedbStore::create(original.path(), IDENTITY, &history().concat()).unwrap();
+    OldStore::create(original.path(), IDENTITY, &history().concat());
     let (original, expected) = (load(original.path()), contents().pop().unwrap());
     let migrate = |volume: &Simulated| {
         let directory = save(&original);
-        let mut old = Tables::<String, String>::open(directory.path(), IDENTITY).unwrap();
-        let migrated = migration::migrate(volume.boxed(), SMALL, IDENTITY, &mut old);
+        let old = RedbStore::<String, String>::open(directory.path(), IDENTITY).unwrap();
+        let migrated = migration::migrate(volume.boxed(), SMALL, IDENTITY, &old);
         // Copy the database files while `old` is still open, so that they look as they would after a kill.
         (migrated.is_ok(), load(directory.path()))
     };
@@ -160,15 +160,20 @@ fn a_migration_survives_a_crash_at_any_call() {
         let directory = save(&database.into_iter().chain(files).collect());
         let (path, mut expected) = (directory.path(), expected.clone());
         // An older release either refuses the directory, or continues in it.
-        let old = Tables::<String, String>::open(path, IDENTITY);
+        let old = RedbStore::<String, String>::open(path, IDENTITY);
         seen[usize::from(old.is_ok())] += 1;
-        if let Ok(mut old) = old {
+        if old.map(drop).is_ok() {
             assert!(!is_done);
-            old.write(&[put(1, "after a rollback")]).unwrap();
+            let continued = tempfile::tempdir().unwrap();
+            OldStore::create(continued.path(), IDENTITY, &history().concat())
+                .write(&[put(1, "after a rollback")]);
+            load(continued.path())
+                .iter()
+                .for_each(|(name, bytes)| fs::write(path.join(name), bytes).unwrap());
             expected.0[1] = Some("after a rollback".to_owned());
         }
         assert_eq!(content(&Disk::open(path, IDENTITY).unwrap()).unwrap(), expected);
-        assert!(matches!(Tables::<(), ()>::open(path, IDENTITY), Err(StoreError::NotAStore { .. })));
+        assert!(matches!(RedbStore::<(), ()>::open(path, IDENTITY), Err(StoreError::NotAStore { .. })));
     });
     assert!(seen[0] > 10 && seen[1] > 50, "{seen:?}");
 }
@@ -177,15 +182,15 @@ fn a_migration_survives_a_crash_at_any_call() {
 #[test]
 fn a_migration_on_a_full_disk_returns_its_space() {
     let directory = tempfile::tempdir().unwrap();
-    RedbStore::create(directory.path(), IDENTITY, &history().concat()).unwrap();
-    let mut old = Tables::<String, String>::open(directory.path(), IDENTITY).unwrap();
+    OldStore::create(directory.path(), IDENTITY, &history().concat());
+    let old = RedbStore::<String, String>::open(directory.path(), IDENTITY).unwrap();
     for free in [100, 500, 1000] {
         let volume = Simulated::default();
         volume.state().capacity = Some(usize::try_from(head::BYTES).unwrap() + free);
-        let error = migration::migrate(volume.boxed(), SMALL, IDENTITY, &mut old).unwrap_err();
+        let error = migration::migrate(volume.boxed(), SMALL, IDENTITY, &old).unwrap_err();
         assert!(matches!(error, StoreError::Io { .. }), "{error}");
         assert!(volume.files().keys().eq([head::UNFINISHED]));
     }
     drop(old);
-    assert!(Tables::<String, String>::open(directory.path(), IDENTITY).is_ok());
+    assert!(RedbStore::<String, String>::open(directory.path(), IDENTITY).is_ok());
 }

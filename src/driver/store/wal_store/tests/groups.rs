@@ -216,14 +216,13 @@ fn a_span_of_another_group_is_unreadable() {
 #[cfg(feature = "redb")]
 #[test]
 fn hosts_and_single_nodes_refuse_each_other() {
-    use crate::driver::store::redb_store::RedbStore;
+    use crate::driver::store::old_store::OldStore;
 
     let host = tempfile::tempdir().unwrap();
     assert!(matches!(GroupStore::open(host.path(), IDENTITY), Err(StoreError::Missing { .. })));
     GroupStore::create(host.path(), IDENTITY, &[]).unwrap();
     let before = load(host.path());
     assert!(matches!(Disk::open(host.path(), IDENTITY), Err(StoreError::OfHost { .. })));
-    assert!(matches!(RedbStore::<(), ()>::open(host.path(), IDENTITY), Err(StoreError::OfHost { .. })));
     assert!(matches!(StoreReader::<(), ()>::open(host.path()), Err(StoreError::OfHost { .. })));
     assert!(matches!(Disk::create(host.path(), IDENTITY, &[]), Err(StoreError::Exists { .. })));
     let stranger = Identity { node: NodeId(9), ..IDENTITY };
@@ -231,7 +230,7 @@ fn hosts_and_single_nodes_refuse_each_other() {
     assert!(load(host.path()) == before);
 
     let database = tempfile::tempdir().unwrap();
-    RedbStore::<(), ()>::create(database.path(), IDENTITY, &[]).unwrap();
+    OldStore::create::<(), ()>(database.path(), IDENTITY, &[]);
     for plain in [database, save(&written(3))] {
         let before = load(plain.path());
         assert!(matches!(GroupStore::open(plain.path(), IDENTITY), Err(StoreError::NotAHost { .. })));
