@@ -155,17 +155,6 @@ struct Running {
     has_conflict: bool,
 }
 
-/// A call of a writer.
-#[derive(Clone, Debug, Hash)]
-#[deprecated(note = "the writers make their calls through the shipped client, which needs no tag")]
-#[allow(missing_docs, clippy::exhaustive_enums, reason = "only the checker sees it")]
-pub enum Call {
-    LoadSnapshot,
-    Read,
-    Append(Append),
-    StoreSnapshot,
-}
-
 impl Writers {
     fn new(orders: impl IntoIterator<Item = Vec<Order>>, has_keys: bool) -> Self {
         let writers = orders.into_iter().map(|orders| Writer { orders, root: Root::new("p"), running: None });
