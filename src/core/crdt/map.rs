@@ -29,15 +29,9 @@ pub enum MapOp<K, O> {
 macro_rules! keyed {
     ($name:ident) => {
         impl<K: Ord + Clone, S> $name<K, S> {
-            /// The value of a key.
+            /// The value of a key. It may be a borrowed form of the key, such as a `&str` for a `String`.
             #[must_use]
-            pub fn get(&self, key: &K) -> Option<&S> {
-                self.lookup(key)
-            }
-
-            /// As [`get`](Self::get), by a borrowed form of the key: a `&str` for a `String`.
-            #[must_use]
-            pub fn lookup<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&S>
+            pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&S>
             where
                 K: Borrow<Q>,
             {

@@ -29,15 +29,9 @@ macro_rules! set {
         }
 
         impl<K: Ord + Clone> $name<K> {
-            /// Whether the element is in the set.
+            /// Whether the element is in the set. It may be a borrowed form of the element, such as a `&str` for a `String`.
             #[must_use]
-            pub fn contains(&self, element: &K) -> bool {
-                self.has(element)
-            }
-
-            /// As [`contains`](Self::contains), by a borrowed form of the element: a `&str` for a `String`.
-            #[must_use]
-            pub fn has<Q: Ord + ?Sized>(&self, element: &Q) -> bool
+            pub fn contains<Q: Ord + ?Sized>(&self, element: &Q) -> bool
             where
                 K: Borrow<Q>,
             {

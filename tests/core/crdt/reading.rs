@@ -32,8 +32,8 @@ fn strings_are_found_by_str_and_shown_as_plain_json() {
     let ([mut replica], mut map) = (replicas(), Crdt::<LwwMap<String, AddWinsSet<String>>>::default());
     let add = |key: &str| MapOp::Update(key.into(), SetOp::Add("x".into()));
     let _ = map.apply_all(&mut replica, [add("a"), add("b"), add("c"), MapOp::Remove("b".into())]).unwrap();
-    assert!(map.lookup("a").is_some_and(|set| set.has("x") && !set.has("y")));
-    assert!(map.lookup("b").is_none() && map.len() == 2);
+    assert!(map.get("a").is_some_and(|set| set.contains("x") && !set.contains("y")));
+    assert!(map.get("b").is_none() && map.len() == 2);
     assert!(map.range("b".to_owned()..).map(|(key, _)| key).eq(["c"]));
     assert_eq!(json!(map.plain()), json!({ "a": ["x"], "c": ["x"] }));
 }

@@ -279,9 +279,7 @@ fn a_crdt_runs_on_a_link() {
             .open::<OrMap<String, PnCounter>>(site.directory())
     });
     nodes[0].change(MapOp::Update("shelf".into(), 2)).wait().unwrap();
-    eventually("it arrives", || {
-        nodes[1].read(|stock| stock.lookup("shelf").map(PnCounter::value)) == Some(2)
-    });
+    eventually("it arrives", || nodes[1].read(|stock| stock.get("shelf").map(PnCounter::value)) == Some(2));
     stop!(nodes[1], is_connected);
 }
 

@@ -136,7 +136,7 @@ impl Family {
             Self::Crdt => Program::new(
                 site.crdt().start_in::<Stock>(directory)?,
                 async |node, number| node.change(MapOp::Update(number.into(), 1)).await,
-                async |node, number| node.read(|stock| stock.lookup(&usize::from(number)).is_some()),
+                async |node, number| node.read(|stock| stock.get(&usize::from(number)).is_some()),
             ),
             Self::Calls => Program::new(
                 site.calls().start()?,
