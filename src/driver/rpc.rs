@@ -271,7 +271,7 @@ impl Rpc {
     /// # Errors
     /// The operating system could not create a thread.
     pub fn set_peer(&self, peer: NodeId, address: impl Into<Endpoint>) -> Result<(), std::io::Error> {
-        self.0.0.handle().set_peer_endpoint(peer, address.into())
+        self.0.0.handle().set_peer(peer, address)
     }
 
     /// Removes `peer`. Open calls to it time out, unless it is added again.
