@@ -21,7 +21,8 @@ fn a_tls_cluster_accepts_the_certificates_also_later_ones() {
     cluster.found(2, |id| flags(&format!("tls/node-{id}")));
     cluster.write(1, [1]);
     let page = exchange(cluster.metrics_port(1), "GET /metrics HTTP/1.1\r\n\r\n").unwrap();
-    let expiry = page.lines().find(|line| line.starts_with("quorate_certificate_expiry_seconds{")).unwrap();
+    let expiry =
+        page.lines().find(|line| line.starts_with("quorate_certificate_expiry_timestamp_seconds{")).unwrap();
     let now = UNIX_EPOCH.elapsed().unwrap().as_secs();
     assert!(expiry.rsplit(' ').next().unwrap().parse::<u64>().unwrap() > now + 3600, "{expiry}");
 

@@ -101,11 +101,6 @@ impl Health {
                 "When the first certificate of the node's chain expires, in Unix time.",
                 self.certificate_expiry,
             ),
-            (
-                "certificate_expiry_seconds",
-                "The older name of quorate_certificate_expiry_timestamp_seconds.",
-                self.certificate_expiry,
-            ),
         ];
         for (name, help, value) in gauges {
             page.family(name, "gauge", help, value.map(|value| (String::new(), value)));
