@@ -56,7 +56,7 @@ impl<N: NodeOptions, M: NodeOptions> ColocatedRun<N, M> {
         service: &OnceLock<Service<S>>,
         sagas: Setup,
     ) -> Result<Colocated<Service<S>>, Error> {
-        self.start_both(service, sagas, || Ok(self.service.start_without_signals()?.0))
+        self.start_both(service, sagas, || self.service.start_without_signals())
     }
 
     /// As [`start`](Self::start), for a state on disk.

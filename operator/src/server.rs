@@ -24,12 +24,11 @@ use crate::{Error, Monitoring, Operated, http};
 pub(crate) const HOLD: &str =
     "holds every new saga after a recovery: reconcile and release the held ones, and run `sagas lift-hold`";
 
-/// Answers operators and monitors for a running service, on threads of its own. It uses at most 20 descriptors.
-#[must_use = "dropping it closes its sockets"]
-pub struct Server<S: Served>(pub(crate) Mounted<Service<S>>);
+/// A [`Mounted`] service.
+pub type Server<S> = Mounted<Service<S>>;
 
 impl<S: Served> Server<S> {
-    /// Opens the [socket for commands](crate#access) in the node's `directory`, and the HTTP endpoint if one is asked for.
+    /// As [`Mounted::new`].
     ///
     /// # Errors
     /// A socket cannot be opened, for example because another process uses it.
@@ -38,31 +37,17 @@ impl<S: Served> Server<S> {
         directory: impl AsRef<Path>,
         monitoring: &Monitoring,
     ) -> Result<Self, Error> {
-        Mounted::new(service, directory, monitoring).map(Self)
+        Self::new(service, directory, monitoring)
     }
 
     /// The service, for the program's clients.
     #[must_use]
     pub const fn service(&self) -> &Service<S> {
-        self.0.node()
-    }
-
-    /// Blocks until the node has stopped. Meanwhile it takes the node's events, and prints them to standard error.
-    ///
-    /// # Errors
-    /// The node has stopped because of a failure.
-    pub fn join(self) -> Result<(), Error> {
-        self.0.join()
+        self.node()
     }
 }
 
-impl<S: Served> fmt::Debug for Server<S> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Server").field(self.service()).finish()
-    }
-}
-
-/// As [`Server`], for [any kind of node](Operated).
+/// Answers operators and monitors for [any kind of node](Operated), on threads of its own. It uses at most 20 descriptors.
 #[must_use = "dropping it closes its sockets"]
 pub struct Mounted<N> {
     node: N,
@@ -70,7 +55,8 @@ pub struct Mounted<N> {
 }
 
 impl<N: Operated> Mounted<N> {
-    /// As [`Server::mount`]. To stop the node at a signal, call [`on_stop_signal`](crate::on_stop_signal).
+    /// Opens the [socket for commands](crate#access) in the node's `directory`, and the HTTP endpoint if one is asked for.
+    /// To stop the node at a signal, call [`on_stop_signal`](crate::on_stop_signal).
     ///
     /// # Errors
     /// A socket cannot be opened, for example because another process uses it.
@@ -91,7 +77,7 @@ impl<N: Operated> Mounted<N> {
         &self.node
     }
 
-    /// As [`Server::join`].
+    /// Blocks until the node has stopped. Meanwhile it takes the node's events, and prints them to standard error.
     ///
     /// # Errors
     /// The node has stopped because of a failure.
