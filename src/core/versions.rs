@@ -4,6 +4,10 @@
 //! Both exist for rolling upgrades. A *capability* says that one node can decode certain optional messages. A
 //! *level* applies to a whole replicated group: it says which kinds of log entries its members use, and how
 //! they apply them.
+//!
+//! Every release since 0.1.1 announces all capabilities of its family in the first table, apart from
+//! `FAMILY_SETS`, and we refuse older peers. We still announce those bits, because release 0.1.4 withholds
+//! messages from a peer that lacks them.
 
 use crate::machine::Capabilities;
 
@@ -67,6 +71,21 @@ table! {
 const fn of_family(number: u32) -> Capabilities {
     FAMILY_SETS.union(Capabilities::bit(number))
 }
+
+/// One capability for each family that has any, from among those that all its nodes announce since release 0.1.1.
+/// No family may reuse these bits.
+const SUPPORTED: Capabilities = DISPUTES.union(ANNOUNCEMENTS).union(EPOCH_ENDS).union(SURVIVAL);
+
+/// Whether a peer that has announced `peer` runs a release before 0.1.1, to which a node with the capabilities `own`
+/// cannot adapt its messages. A peer of another family does not count, because an upgrade would not help it.
+#[must_use]
+pub const fn is_outdated(peer: Capabilities, own: Capabilities) -> bool {
+    own.0 & SUPPORTED.0 != 0 && peer.0 & SUPPORTED.0 == 0
+}
+
+/// What to tell an operator about a peer that [`is_outdated`], after the peer's id.
+pub const OUTDATED: &str = "runs a release of quorate before 0.1.1, or a machine that does not announce its \
+                            capabilities: upgrade the whole cluster to 0.1.4 first";
 
 table! {
     no_levels_of_services_collide: u32, core::convert::identity;

@@ -80,6 +80,9 @@ pub(super) struct Peer<A> {
     /// The optional messages that the peer can decode. `None` until the peer has sent a greeting or a
     /// message.
     pub(super) capabilities: Option<Capabilities>,
+    /// Whether the peer's last announcement was that of a release before 0.1.1. A peer that has announced
+    /// nothing is not outdated, because we may only have missed its greeting.
+    pub(super) is_outdated: bool,
     pub(super) heard_at: Time,
     /// When we last sent the peer a greeting, which announces our capabilities.
     pub(super) greeted_at: Option<Time>,
@@ -91,6 +94,7 @@ impl<A> Default for Peer<A> {
     fn default() -> Self {
         Self {
             capabilities: None,
+            is_outdated: false,
             heard_at: Time::ZERO,
             greeted_at: None,
             reassembly: Reassembly::default(),
@@ -192,7 +196,8 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>, A: PeerAddress> WireNod
         let may_fit_later = capabilities.is_none()
             && Mc::CAPABILITIES != Capabilities::NONE
             && frame::encode(address, &message, max_body, &mut Vec::new()).is_ok();
-        let adapted = Mc::for_peer(message, capabilities.unwrap_or_default());
+        let is_outdated = self.peers.get(&to).is_some_and(|peer| peer.is_outdated);
+        let adapted = Mc::for_peer(message, capabilities.unwrap_or_default()).filter(|_| !is_outdated);
         let body_start = packet.len().saturating_add(frame::HEADER_LEN);
         let mut is_readable = true;
         match adapted.map(|message| frame::encode(address, &message, max_body, &mut packet)) {

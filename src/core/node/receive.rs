@@ -13,6 +13,7 @@ use super::{NodeWarning, PacketError, PeerAddress, WireNode};
 use crate::id::NodeId;
 use crate::machine::Machine;
 use crate::time::Time;
+use crate::versions::is_outdated;
 use crate::wire::frame::packet::{PACKET_OVERHEAD, take_frame};
 use crate::wire::frame::{Decoder, Expected, Frame};
 
@@ -165,6 +166,11 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>, A: PeerAddress> WireNod
                 self.receive_packet(Provenance::new(Some(from)), None, &packet, is_reassembled, now)?;
             }
         } else if frame.is_message() {
+            // A node of the driver announces its capabilities only on the connections that we have opened, so
+            // its messages still arrive after we have refused its announcement.
+            if peer.is_outdated {
+                return Err(PacketError::Outdated { from });
+            }
             peer.capabilities.get_or_insert_default();
             // Announce our capabilities before we decode the message. If the peer overestimates them,
             // decoding fails and we return early, and that is when the peer most needs the correction.
@@ -179,6 +185,10 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>, A: PeerAddress> WireNod
             self.greet(from, now);
         } else if let Some(capabilities) = frame.capabilities() {
             peer.capabilities = Some(capabilities);
+            peer.is_outdated = is_outdated(capabilities, Mc::CAPABILITIES);
+            if peer.is_outdated {
+                return Err(PacketError::Outdated { from });
+            }
         } else if let Some(bytes) = frame.introduced_address() {
             let listed = self.listed(from);
             self.hear(from, now).sightings.on_introduction(bytes, &listed, now);

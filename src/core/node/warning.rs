@@ -86,6 +86,11 @@ pub enum PacketError {
         /// The reason.
         error: DecodeError,
     },
+    /// The sender runs a release before 0.1.1. The node exchanges no messages with it until it is upgraded.
+    Outdated {
+        /// The sender.
+        from: NodeId,
+    },
 }
 
 impl fmt::Display for PacketError {
@@ -99,6 +104,7 @@ impl fmt::Display for PacketError {
             Self::TooLong { limit } => {
                 write!(f, "a packet exceeds {limit} bytes: use the same max_fragmented_bytes on all nodes")
             }
+            Self::Outdated { from } => write!(f, "{from} {}", crate::versions::OUTDATED),
             Self::Unreadable { from, error } => {
                 write!(
                     f,

@@ -52,7 +52,7 @@ pub enum LinkErrorKind {
     Connect,
     /// This node's own name resolves to a loopback address, at which its peers on other hosts cannot reach it.
     Loopback,
-    /// The sender runs a release that is too old for this sharded cluster.
+    /// The peer runs a release before 0.1.1. This node sends it no messages.
     Outdated,
     /// A node does not accept the key, the cluster id or the state machine of a client.
     ClientRejected,

@@ -26,7 +26,7 @@ use crate::driver::runtime::limits::Limits;
 use crate::driver::runtime::metrics::Counters;
 use crate::driver::runtime::monitor::Monitor;
 use crate::driver::runtime::{Tasks, either};
-use crate::internal::versions::HOST;
+use crate::internal::versions::{HOST, OUTDATED, is_outdated};
 use crate::machine::{Capabilities, Origin};
 use crate::time::Time;
 use crate::wire::frame::{self, Address};
@@ -308,6 +308,7 @@ impl<M: Serialize + Send + 'static> Writer<M> {
         let mut peer = Capabilities::NONE;
         if self.dialect.capabilities != Capabilities::NONE || self.introduction.is_some() {
             peer = connection.read_capabilities(self.address).await?;
+            self.check_release(peer)?;
             self.check_kind(peer)?;
             self.outbox.queue.change(|queue| {
                 queue.is_answered = true;
@@ -345,6 +346,14 @@ impl<M: Serialize + Send + 'static> Writer<M> {
         }
     }
 
+    /// Fails if the peer's release is so old that it may be unable to decode our messages.
+    fn check_release(&self, peer: Capabilities) -> io::Result<()> {
+        if !is_outdated(peer, self.dialect.capabilities) {
+            return Ok(());
+        }
+        self.refuse(LinkErrorKind::Outdated, format!("{} {OUTDATED}", self.address.receiver))
+    }
+
     /// Fails if only one of the two sides is a host of many groups. A host and a single node cannot
     /// understand each other's messages.
     fn check_kind(&self, peer: Capabilities) -> io::Result<()> {
@@ -356,7 +365,11 @@ impl<M: Serialize + Send + 'static> Writer<M> {
         let text = format!(
             "{host} is a host of many groups, but {plain} is a plain node: correct the address, or start both in the same way"
         );
-        self.on_link_error.report(LinkError::new(LinkErrorKind::OtherKind, Some(receiver), text));
+        self.refuse(LinkErrorKind::OtherKind, text)
+    }
+
+    fn refuse(&self, kind: LinkErrorKind, text: String) -> io::Result<()> {
+        self.on_link_error.report(LinkError::new(kind, Some(self.address.receiver), text));
         self.counters.rejected_identity.increment();
         Err(io::ErrorKind::ConnectionRefused.into())
     }

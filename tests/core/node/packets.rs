@@ -111,6 +111,71 @@ fn a_sender_follows_the_release_of_a_silent_peer() {
     assert_eq!([(); 2].map(|()| sends_empty(&mut one, &mut new)), [false, true]);
 }
 
+/// Sends a message to the node that a request names. Of the capabilities of services, release 0.1.1 has added bit 13.
+struct Release<const LAST_BIT: u32>;
+
+impl<const LAST_BIT: u32> Machine for Release<LAST_BIT> {
+    type Config = ();
+    type Message = u8;
+    type Timer = Never;
+    type Request = NodeId;
+    type Cell = ();
+    type Entry = ();
+    type Notice = u8;
+
+    const CAPABILITIES: Capabilities = Capabilities::bit(8).union(Capabilities::bit(LAST_BIT));
+
+    fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
+        match input {
+            Input::Request(to) => cx.send(to, 7),
+            Input::Message { message, .. } => cx.notify(message),
+            _ => {}
+        }
+    }
+}
+
+/// Lets `sender` send one message, and returns whether it arrives, or why the receiver has refused a packet.
+fn arrives<const FROM: u32, const TO: u32>(
+    sender: &mut WireNode<Release<FROM>>,
+    receiver: &mut WireNode<Release<TO>>,
+) -> Result<bool, PacketError> {
+    sender.request(receiver.identity().node, Time::ZERO);
+    while let Some(action) = sender.poll(Time::ZERO) {
+        if let WireAction::Send { packet, .. } = action {
+            receiver.receive(sender.identity().node, &packet, Time::ZERO);
+        }
+    }
+    std::iter::from_fn(|| receiver.poll(Time::ZERO)).try_fold(false, |has_arrived, action| match action {
+        WireAction::Warn(NodeWarning::BadPacket { error, .. }) => Err(error),
+        action => Ok(has_arrived || matches!(action, WireAction::Notify(7))),
+    })
+}
+
+#[test]
+fn a_peer_from_before_0_1_1_is_refused_until_it_is_upgraded() {
+    fn start<const LAST_BIT: u32>(me: NodeId) -> WireNode<Release<LAST_BIT>> {
+        WireNode::recover_with(options(me), (), &Image::default(), |()| Ok(Release)).unwrap()
+    }
+    let mut one = start::<13>(ONE);
+    let mut old = start::<12>(TWO);
+    assert_eq!(arrives(&mut one, &mut old), Ok(true), "an unknown peer counts as supported");
+    let error = arrives(&mut old, &mut one).unwrap_err();
+    assert_eq!(error, PacketError::Outdated { from: TWO });
+    assert!(error.to_string().contains("to 0.1.4 first"), "{error}");
+    assert_eq!(arrives(&mut one, &mut old), Ok(false));
+
+    // A node of the driver sends its messages without a greeting.
+    let mut bare = Vec::new();
+    frame::encode(Address { cluster: ClusterId(1), sender: TWO, receiver: ONE }, &7_u8, 64, &mut bare)
+        .unwrap();
+    one.receive(TWO, &bare, Time::ZERO);
+    assert!(matches!(one.poll(Time::ZERO), Some(WireAction::Warn(NodeWarning::BadPacket { .. }))));
+
+    let mut upgraded = start::<13>(TWO);
+    assert_eq!(arrives(&mut upgraded, &mut one), Ok(true));
+    assert_eq!(arrives(&mut one, &mut upgraded), Ok(true));
+}
+
 #[test]
 fn a_packet_is_as_urgent_as_its_message() {
     for (message, expected) in [(b"!", true), (b"a", false)] {

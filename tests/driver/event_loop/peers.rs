@@ -3,7 +3,9 @@
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use quorate::driver::{self, Handle, MemoryStore, Notices, OnUndeliverable, Options, Undeliverable};
+use quorate::driver::{
+    self, Handle, LinkErrorKind, MemoryStore, Notices, OnLinkError, OnUndeliverable, Options, Undeliverable,
+};
 use quorate::id::NodeId;
 use quorate::machine::{Capabilities, Context, Input, InputOf, Machine, Never};
 use quorate::wire::EncodeError;
@@ -70,6 +72,50 @@ fn each_peer_receives_the_form_that_it_announced() {
         sender.send(to, "Hello");
     }
     assert_eq!([new.next(), new.next(), old.next()], ["", "Hello", "hello"]);
+}
+
+/// As a new [`Relay`], with the capability that services have since release 0.1.1.
+struct Supported;
+
+impl Machine for Supported {
+    type Config = ();
+    type Message = String;
+    type Timer = Never;
+    type Request = (u64, String);
+    type Cell = ();
+    type Entry = ();
+    type Notice = String;
+
+    const CAPABILITIES: Capabilities = CAPITALS.union(Capabilities::bit(13));
+
+    fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
+        match input {
+            Input::Request((to, text)) => cx.send(NodeId(to), text),
+            Input::Message { message, .. } => cx.notify(message),
+            _ => {}
+        }
+    }
+}
+
+#[test]
+fn a_peer_from_before_0_1_1_is_reported_and_gets_no_message() {
+    let [mut one, two, three]: [Options; 3] = cluster(3).try_into().unwrap();
+    let (report, reports) = channel();
+    one.on_link_error = OnLinkError::new(move |error| _ = report.send((error.kind, error.to_string())));
+    let [(sender, _notices), (_new, received)] = [one, two].map(|mut options| {
+        options.runtime = Node::runtime();
+        options.limits.keep_alive = Duration::from_secs(5);
+        driver::start_recovered(options, Supported, MemoryStore::new()).unwrap()
+    });
+    let old = Running::<true>::start(three);
+    for to in [3, 2] {
+        sender.request((to, "Hello".to_owned())).unwrap();
+    }
+    assert_eq!(received.recv_timeout(PATIENCE).unwrap().unwrap(), "Hello");
+    let (kind, text) = reports.recv_timeout(PATIENCE).unwrap();
+    assert_eq!(kind, LinkErrorKind::Outdated);
+    assert!(text.contains("n3 runs a release of quorate before 0.1.1"), "{text}");
+    assert!(!matches!(old.1.recv_timeout(Duration::from_millis(200)), Ok(Some(_))));
 }
 
 #[test]
