@@ -7,9 +7,8 @@
 //!   forgets that, so the others keep asking until it agrees with them.
 //! - A replica that agrees with a majority is no longer suspected.
 //!
-//! Suspected and outvoted replicas both count as diverged. A member that does not reply, or lacks the
-//! capability [`DISPUTES`](crate::versions::DISPUTES), counts for neither side. As long as all digests are
-//! equal, there are no disputes.
+//! Suspected and outvoted replicas both count as diverged. A member that does not reply counts for neither
+//! side. As long as all digests are equal, there are no disputes.
 //!
 //! An outvoted replica is also *overruled* if the majority agrees on one digest. It then rejects requests
 //! until a majority agrees with it. It stores that verdict, because after a restart it would otherwise give

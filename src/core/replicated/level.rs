@@ -5,10 +5,8 @@
 //! support, and raises the level through the log once all of them support it.
 //!
 //! The leader cannot ask a node before it is added, so a node with an old release can still become a learner.
-//! The leader reports it with `Notice::Outdated`, and does not promote it. Up to level 2, the node's
-//! capabilities show its level, and `for_peer` drops all messages of a higher one, so it stays behind. Later
-//! levels have no capability, and add no message that a node of level 2 could not decode. Such a node halts
-//! at the entry that raises the level, and `hold_outdated` prevents its promotion.
+//! The leader reports it with `Notice::Outdated`, and does not promote it. Such a node can decode
+//! every message, but halts at the entry that raises the level, and `hold_outdated` prevents its promotion.
 
 use alloc::collections::BTreeMap;
 
@@ -18,7 +16,7 @@ use super::request::pending::IGNORED;
 use super::{ActiveLevel, Message, Notice, Operation, Replica, Rules, SessionId};
 use crate::id::NodeId;
 use crate::machine::{Capabilities, Context, Machine};
-use crate::raft::{self, Raft};
+use crate::raft::Raft;
 use crate::time::Time;
 use crate::versions::{CHECKS_LEVEL, DISPUTES, LEVEL_1, LEVEL_2, PAGES, ROOM, SERVICE_LEVEL, VERSION_REPLY};
 use crate::wire::Encoding;
@@ -31,8 +29,8 @@ pub const CAPABILITIES: Capabilities = Raft::<Operation>::CAPABILITIES
     .union(PAGES)
     .union(DISPUTES)
     .union(VERSION_REPLY);
-/// Asks for the receiver's level. The question is disguised as closing session 0, which never exists, so that
-/// a node of level 0 can decode it and it has no effect there.
+/// Asks for the receiver's level. The question is disguised as closing session 0, which never exists. Every
+/// release expects this form.
 pub const ASK_LEVEL: Message = Message::Forward(Operation::Close(SessionId(0)));
 
 /// What a leader knows about the levels of the members.
@@ -128,15 +126,6 @@ impl<S: Application> Replica<S> {
         }
     }
 
-    /// Treats a [`Message::Supports`] as a report of level 0, if we had no reason to ask for versions.
-    /// [`for_peer`] turns `ASK_LEVEL` into `AskVersion` for a node of level 0, so this is how such a node
-    /// answers.
-    pub(super) fn on_version_reported(&mut self, peer: NodeId, cx: &mut impl Context<Self>) {
-        if self.level() > self.reported_level(peer) && self.version() == self.supported_version() {
-            self.on_level_reported(peer, 0, cx);
-        }
-    }
-
     fn reported_level(&self, node: NodeId) -> u32 {
         self.clock.levels.reports.get(&node).copied().unwrap_or(0)
     }
@@ -171,57 +160,4 @@ impl<S: Application> Replica<S> {
         let nanos = u64::try_from(now.since(Time::ZERO).as_nanos()).unwrap_or(0);
         ActiveLevel::new(SERVICE_LEVEL, store ^ nanos.wrapping_mul(0x9e37_79b9_7f4a_7c15)).id_offset
     }
-}
-
-/// Adapts `message` to a peer with the capabilities `peer`. Returns `None` if the peer could not decode it,
-/// or could not apply its content.
-pub(super) fn for_peer(message: Message, peer: Capabilities) -> Option<Message> {
-    let known = level_of(peer);
-    let is_old = known == 0;
-    match message {
-        Message::Raft(message) => {
-            Raft::for_peer(message, peer).filter(|it| !exceeds_level(it, known)).map(Message::Raft)
-        }
-        Message::Snapshot(_) if is_old => None,
-        Message::Snapshot(message) => Raft::for_peer(message, peer).map(Message::Snapshot),
-        Message::LeveledSnapshot { level, .. } if level > known => None,
-        Message::LeveledSnapshot { level, pages, message } => {
-            Raft::for_peer(message, peer).map(|message| Message::LeveledSnapshot { level, pages, message })
-        }
-        Message::Forward(operation) if operation.level() > known => None,
-        Message::SupportsLevel(_) if is_old => None,
-        Message::SupportsVersion(version) if !peer.contains(VERSION_REPLY) => {
-            Some(Message::Supports(version))
-        }
-        Message::DisputeDigest { .. } | Message::ReportDigest { .. } | Message::AskComparison
-            if !peer.contains(DISPUTES) =>
-        {
-            None
-        }
-        Message::Room(_) if !peer.contains(ROOM) => None,
-        Message::CoveringSnapshot { .. } | Message::FetchPages(_) | Message::Pages { .. }
-            if !peer.contains(PAGES) =>
-        {
-            None
-        }
-        // A node of level 0 would not answer `ASK_LEVEL`. Ask for its version instead, so that its reply lets
-        // us tell an outdated member from one that is down.
-        ASK_LEVEL if is_old => Some(Message::AskVersion),
-        message => Some(message),
-    }
-}
-
-/// The highest level that a node with these capabilities can decode.
-const fn level_of(peer: Capabilities) -> u32 {
-    match (peer.contains(LEVEL_1), peer.contains(LEVEL_2)) {
-        (false, _) => 0,
-        (true, false) => 1,
-        (true, true) => u32::MAX,
-    }
-}
-
-fn exceeds_level(message: &raft::Message<Operation>, level: u32) -> bool {
-    level < u32::MAX
-        && matches!(message, raft::Message::AppendEntries { entries, .. }
-            if entries.iter().filter_map(raft::Entry::command).any(|operation| operation.level() > level))
 }

@@ -22,7 +22,7 @@ pub enum Message {
     Forward(Operation),
     /// The leader supports a higher version than the active one, and asks for that of the receiver.
     AskVersion,
-    /// The reply between two nodes of which one lacks [`SupportsVersion`](Self::SupportsVersion).
+    /// What release 0.1.4 sends for [`SupportsVersion`](Self::SupportsVersion) if it does not know our capabilities.
     Supports(u32),
     /// From a node to itself: a chunk of a snapshot is durable, so the next one may be encoded.
     ChunkSaved,

@@ -16,9 +16,9 @@ use alloc::vec::Vec;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::{Encoded, Message, level};
+use super::{Encoded, Message};
 use crate::id::{GroupId, NodeId};
-use crate::machine::{Capabilities, Origin};
+use crate::machine::Origin;
 use crate::raft;
 
 /// The most short messages in one parcel. Each takes less than 200 bytes.
@@ -64,15 +64,6 @@ impl Parcel {
     pub fn note(bytes: Vec<u8>) -> (Self, bool) {
         let is_urgent = bytes.len() <= URGENT_NOTE_BYTES;
         (Self(MARK, Content::Note(Encoded(bytes.into()))), is_urgent)
-    }
-
-    /// Adapts each letter to a host with the capabilities `peer`, and drops those that it could not use.
-    #[must_use]
-    pub fn for_peer(self, peer: Capabilities) -> Option<Self> {
-        let Content::Letters(letters) = self.1 else { return Some(self) };
-        let adapt =
-            |letter: Letter| Some(Letter { message: level::for_peer(letter.message, peer)?, ..letter });
-        Some(Self(MARK, Content::Letters(letters.into_iter().filter_map(adapt).collect())))
     }
 }
 

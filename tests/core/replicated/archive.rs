@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate::durable::Record;
 use quorate::id::NodeId;
-use quorate::machine::{Capabilities, Input};
+use quorate::machine::Input;
 use quorate::raft::{self, Index};
 use quorate::replicated::{ARCHIVE, Cause, Config, Error, Halt, Message, Notice, Replica, Request, Timer};
 
@@ -155,18 +155,6 @@ fn a_fetch_ends_while_the_leader_compacts() {
     }
     let [leader, other] = [bench.leader, bench.other].map(|node| bench.cluster.machine(node).status());
     assert!(leader.snapshots_saved > saved + 10 && other.applied.index.0 + 3 > leader.applied.index.0);
-}
-
-#[test]
-fn a_release_without_an_archive_receives_no_snapshot_with_pages() {
-    let mut bench = with_lagging_node();
-    let before = bench.cluster.machine(bench.other).raft().last();
-    bench.cluster.node_mut(bench.other).capabilities =
-        (0..10).map(Capabilities::bit).fold(Capabilities::NONE, Capabilities::union);
-    bench.cluster.restart(bench.other);
-    bench.wait(3);
-    let other = bench.cluster.machine(bench.other);
-    assert!(other.raft().last() <= before && other.halt().is_none());
 }
 
 #[test]

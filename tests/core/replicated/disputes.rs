@@ -4,7 +4,6 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use quorate::id::{ClusterId, NodeId};
-use quorate::machine::{Capabilities, Machine};
 use quorate::raft::{self, Index};
 use quorate::replicated::{Config, Member, Message, Notice, Replica, Request, StateMachine};
 use quorate::testing::Cluster;
@@ -77,7 +76,7 @@ impl<const N: usize> Fixture<N> {
         while self.cluster.now < end {
             self.cluster.expire_next();
             self.cluster.deliver_except(|from, to, message| {
-                is_new(message) && (older.contains(&from) || older.contains(&to))
+                is_dispute(message) && (older.contains(&from) || older.contains(&to))
             });
         }
         self.nodes.map(|node| back_up_unread(self.cluster.machine(node), Duration::ZERO).is_ok())
@@ -88,10 +87,8 @@ impl<const N: usize> Fixture<N> {
     }
 }
 
-/// Whether a node without capability 13 is spared this message.
-fn is_new(message: &Message) -> bool {
-    let older = (0..13).map(Capabilities::bit).fold(Capabilities::NONE, Capabilities::union);
-    Replica::<Fragile>::for_peer(message.clone(), older).is_none()
+fn is_dispute(message: &Message) -> bool {
+    matches!(message, Message::DisputeDigest { .. } | Message::ReportDigest { .. } | Message::AskComparison)
 }
 
 #[test]
@@ -187,7 +184,7 @@ fn a_restarted_replica_is_judged_again_without_a_write() {
         let before = fixture.cluster.delivered.len();
         fixture.backups(&[]);
         let mut later = fixture.cluster.delivered.iter().skip(before);
-        assert!(!later.any(|(.., it)| *it == Message::AskComparison || (state == 0 && is_new(it))));
+        assert!(!later.any(|(.., it)| *it == Message::AskComparison || (state == 0 && is_dispute(it))));
     }
 }
 
@@ -210,7 +207,7 @@ fn a_restarted_follower_asks_for_a_comparison() {
 fn an_earlier_agreement_excuses_no_later_difference() {
     let mut fixture = Fixture::new([0, 0, 1]);
     fixture.backups(&[]);
-    let late: Vec<_> = fixture.cluster.delivered.iter().filter(|(.., it)| is_new(it)).cloned().collect();
+    let late: Vec<_> = fixture.cluster.delivered.iter().filter(|(.., it)| is_dispute(it)).cloned().collect();
     fixture.write([0, 2, 1]);
     let all = fixture.nodes;
     fixture.backups(&all);
@@ -224,5 +221,5 @@ fn an_earlier_agreement_excuses_no_later_difference() {
 fn equal_replicas_dispute_nothing() {
     let mut fixture = Fixture::new([0; 3]);
     assert_eq!(fixture.backups(&[]), [true; 3]);
-    assert!(!fixture.cluster.delivered.iter().any(|(.., message)| is_new(message)));
+    assert!(!fixture.cluster.delivered.iter().any(|(.., message)| is_dispute(message)));
 }

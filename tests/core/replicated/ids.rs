@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use quorate::id::NodeId;
-use quorate::machine::Capabilities;
 use quorate::raft::{self, MemberChange};
 use quorate::replicated::{ActiveLevel, Cause, Error, Member, Notice, Request};
 
@@ -85,33 +84,4 @@ fn a_silent_member_does_not_block_a_new_cluster() {
         bench.cluster.restart(node);
     }
     assert_eq!(bench.write(bench.follower, item()), Ok(1));
-}
-
-#[test]
-fn a_learner_of_level_1_receives_nothing_of_level_2() {
-    // The level is in the log, or in a snapshot.
-    for configure in [|_: &mut _| {}, compacting] {
-        let mut bench = Bench::new(configure);
-        let (node, leader) = (NodeId(4), bench.leader);
-        (1..=5).for_each(|expected| assert_eq!(bench.write(leader, item()), Ok(expected)));
-        let mut config = Arc::clone(&bench.cluster.node(leader).config.config);
-        Arc::make_mut(&mut config).raft.voters.clear();
-        Arc::make_mut(&mut config).max_level = 1;
-        bench.cluster.add(node, Member { me: node, config });
-        let old = (0..12).map(Capabilities::bit).fold(Capabilities::NONE, Capabilities::union);
-        let upgraded = std::mem::replace(&mut bench.cluster.node_mut(node).capabilities, old);
-        let [Notice::Raft(raft::Notice::Joining { store })] = bench.cluster.take_notices(node)[..] else {
-            panic!("no store")
-        };
-        let changes = vec![MemberChange::Add { node, store, address: Vec::new().into() }];
-        bench.cluster.request(leader, Request::ChangeMembers { id: ID, changes });
-        bench.wait(3);
-        bench.cluster.expect_notice(leader, |notice| *notice == Notice::Outdated { peer: node, level: 3 });
-        let learner = bench.cluster.machine(node);
-        assert!(learner.halt().is_none() && learner.state().items.is_empty());
-
-        bench.cluster.node_mut(node).capabilities = upgraded;
-        restart_at_level(&mut bench, node, 3);
-        assert_eq!(bench.read(node), Ok(5));
-    }
 }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::id::{ClusterId, NodeId, RequestId};
-use quorate::machine::{Capabilities, Machine};
 use quorate::raft::{self, Index};
 use quorate::replicated::{
     Cause, CommandNumber, Config, Error, Member, Message, Notice, Replica, Request, StateMachine,
@@ -292,11 +291,6 @@ fn the_last_bytes_of_a_disk_are_kept_for_reads() {
     fixture.cluster.request(NODES[0], Request::DiskSpace { used_bytes: DISK_BYTES, free_bytes: 100 });
     let full = Error::NotApplied(Cause::DiskFull(NODES[0]));
     assert_eq!(fixture.write(NODES[0], Command::Clear, None), Err(full));
-}
-
-#[test]
-fn an_earlier_release_receives_no_report() {
-    assert_eq!(Replica::<Blobs>::for_peer(Message::Room(1), Capabilities::bit(8)), None);
 }
 
 #[test]

@@ -1,16 +1,13 @@
-//! Rolling upgrades: the version and the level are the highest ones that all members support, and no peer receives more than it can read.
+//! Rolling upgrades: the version and the level are the highest ones that all members support.
 
-use quorate::id::{GroupId, NodeId};
+use quorate::id::NodeId;
 use quorate::internal::replicated::back_up_unread;
-use quorate::internal::replicated::{ASK_LEVEL, CAPABILITIES, Content, Letter, Parcels};
-use quorate::internal::versions::{DISPUTES, LEVEL_1, LEVEL_2, PAGES, ROOM, VERSION_REPLY};
-use quorate::machine::{Capabilities, Machine};
-use quorate::raft::{EntryPayload, Index, LOG, MemberChange, Position, Status, Term};
+use quorate::raft::{LOG, MemberChange, Status};
 use quorate::replicated::backup::BackupFault;
-use quorate::replicated::{Cause, Error, Halt, Message, Operation, PageOffset, Rules, SessionId};
+use quorate::replicated::{Cause, Error, Halt, Operation};
 
 use super::group::{ELECTION, Group, INTERVAL, LEADER, SECOND, THIRD};
-use super::{Command, Entry, Notice, RaftMessage, Replica, Request, ms};
+use super::{Command, Entry, Notice, Request, ms};
 use crate::generated::dice::Dice;
 use crate::generated::generator::{Generator, Run};
 
@@ -26,8 +23,7 @@ fn run(run: &mut Run) {
         1 => founding(&mut dice),
         _ => rolling_upgrade(&mut dice),
     }
-    (0..4).for_each(|_| check_messages(&mut dice));
-    run.count_events(5);
+    run.count_events(1);
 }
 
 /// The first command of a new cluster runs under the highest version that all founders support.
@@ -123,7 +119,7 @@ fn downgrade(group: &mut Group, (version, level): (u32, u32), dice: &mut Dice) {
     group.await_catching_up(node, ELECTION);
 }
 
-/// A learner that lacks the active level is reported once, receives nothing of that level, and gets no vote.
+/// A learner that lacks the active level halts, and gets no vote.
 fn outdated_learner(dice: &mut Dice) {
     let node = NodeId(4);
     let mut group = Group::new(dice, 3, &|config| config.raft.trailing_entries = 0);
@@ -131,20 +127,13 @@ fn outdated_learner(dice: &mut Dice) {
         group.cluster.request(LEADER, Request::Damaged { log: LOG, index: 1 });
     }
     let add = group.start_joiner(node, &|config| config.max_level = 1);
-    let capabilities = dice.pick(&[LEVEL_1, Capabilities::NONE]);
-    group.cluster.node_mut(node).capabilities = capabilities;
     let id = group.change(LEADER, vec![add, MemberChange::Promote { node, replaces: None }]);
     assert_eq!(group.result(LEADER, id), Ok(()));
     group.run_for(INTERVAL * 4);
-    if capabilities == Capabilities::NONE {
-        // The first release answers the question for its level with its version.
-        group.cluster.deliver_to(LEADER, node, Message::Supports(0));
-    }
     assert_eq!(group.count_notices(LEADER, &Notice::Outdated { peer: node, level: 3 }), 1);
-    assert_eq!((group.replica(node).halt(), group.replica(node).status().level), (None, 0));
+    assert!(matches!(group.replica(node).halt(), Some(Halt::UnsupportedLevel(_))), "the learner halts");
     assert!(matches!(group.status_of(node, LEADER), Some(Status::Promoting { .. })), "the learner waits");
 
-    group.cluster.node_mut(node).capabilities = CAPABILITIES;
     group.restart_with(node, &|config| config.max_level = 2);
     group.run_for(INTERVAL * 4);
     assert_eq!(group.replica(node).halt(), Some(Halt::UnsupportedLevel(3)));
@@ -157,74 +146,4 @@ fn outdated_learner(dice: &mut Dice) {
     group.require("an upgraded learner votes", ms(2000), &|group| {
         group.status_of(node, node) == Some(Status::Voter)
     });
-}
-
-/// Each message arrives unchanged, in an older form, or not at all.
-fn check_messages(dice: &mut Dice) {
-    let all = [LEVEL_1, LEVEL_2, ROOM, PAGES, DISPUTES, VERSION_REPLY];
-    let peer = all.into_iter().filter(|_| !dice.one_in(3)).fold(Capabilities::NONE, Capabilities::union);
-    let mut parcels = Parcels::default();
-    let mut readable = Vec::new();
-    for (message, needed, older) in messages() {
-        let expected = if peer.contains(needed) { Some(message.clone()) } else { older };
-        assert_eq!(Replica::for_peer(message.clone(), peer), expected, "{message:?} for {peer:?}");
-        parcels.add(SECOND, Letter { group: GroupId(1), origin: None, message }, true);
-        readable.extend(expected);
-    }
-    let parcel = parcels.pop().and_then(|(_, mut parcels, _)| parcels.pop()?.for_peer(peer));
-    let Some(Content::Letters(letters)) = parcel.map(|parcel| parcel.1) else { panic!("no letters") };
-    assert!(letters.into_iter().map(|letter| letter.message).eq(readable), "a parcel adapts each letter");
-}
-
-/// Messages, each with the capabilities that it needs, and with its form for a peer without them.
-fn messages() -> Vec<(Message, Capabilities, Option<Message>)> {
-    let index = Index(1);
-    let digest = 1;
-    let start = PageOffset::default();
-    let both_levels = LEVEL_1.union(LEVEL_2);
-    let inner = || RaftMessage::TimeoutNow { term: Term(1) };
-    let mut messages = vec![
-        (ASK_LEVEL, LEVEL_1, Some(Message::AskVersion)),
-        (Message::SupportsVersion(3), VERSION_REPLY, Some(Message::Supports(3))),
-        (Message::AskVersion, Capabilities::NONE, None),
-        (Message::SupportsLevel(1), LEVEL_1, None),
-        (Message::Snapshot(inner()), LEVEL_1, None),
-        (Message::LeveledSnapshot { level: 2, pages: 0, message: inner() }, both_levels, None),
-        (Message::CoveringSnapshot { pages: 1, message: inner() }, PAGES, None),
-        (Message::FetchPages(start), PAGES, None),
-        (Message::Pages { start, pages: Vec::new(), is_cut: false }, PAGES, None),
-        (Message::Room(1), ROOM, None),
-        (Message::DisputeDigest { index, digest }, DISPUTES, None),
-        (Message::ReportDigest { index, digest }, DISPUTES, None),
-        (Message::AskComparison, DISPUTES, None),
-    ];
-    let rules = |level| {
-        let mut rules = Rules::default();
-        rules.level = level;
-        rules
-    };
-    let operations = [
-        (Operation::Close(SessionId(1)), Capabilities::NONE),
-        (Operation::SetVersion(1), Capabilities::NONE),
-        (Operation::Release(SessionId(1)), LEVEL_1),
-        (Operation::TakeDigest, LEVEL_1),
-        (Operation::CompareDigest { node: LEADER, index, digest }, LEVEL_1),
-        (Operation::SetRules(rules(1)), LEVEL_1),
-        (Operation::SetRules(rules(2)), both_levels),
-        (Operation::SetRules(rules(3)), both_levels),
-        (Operation::Upgrade { rules: rules(2), id_offset: 1 }, both_levels),
-    ];
-    for (operation, needed) in operations {
-        let payloads = [EntryPayload::Noop, EntryPayload::Command(operation.clone())];
-        let entries = payloads.into_iter().map(|payload| Entry { term: Term(1), payload }).collect();
-        let append = RaftMessage::AppendEntries {
-            term: Term(1),
-            session: 0,
-            prev: Position::default(),
-            entries,
-            commit: index,
-        };
-        messages.extend([(Message::Forward(operation), needed, None), (Message::Raft(append), needed, None)]);
-    }
-    messages
 }
