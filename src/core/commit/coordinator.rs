@@ -220,20 +220,6 @@ impl<W: Payload> Machine for Coordinator<W> {
 
     const CAPABILITIES: Capabilities = WRITE_OFFS.union(ANNOUNCEMENTS).union(OTHER_STORES);
 
-    fn for_peer(message: Message<W>, peer: Capabilities) -> Option<Message<W>> {
-        let needed = match message {
-            // A participant on an older release cannot decode `WrittenOff`, so we send it nothing. It then
-            // reports that it is in doubt and asks its peers. An `Answer` without an outcome would be worse,
-            // because the participant would keep waiting for us and do neither.
-            Message::WrittenOff { .. } => WRITE_OFFS,
-            // It is safe to drop `Announce` for a participant on an older release. At worst it rejects the
-            // later prepare as too late, and the transaction aborts.
-            Message::Announce { .. } => ANNOUNCEMENTS,
-            _ => Capabilities::NONE,
-        };
-        peer.contains(needed).then_some(message)
-    }
-
     fn configured_node(member: &Self::Config) -> Option<NodeId> {
         Some(member.me)
     }

@@ -345,8 +345,7 @@ impl Machine for Gateway {
             Message::Raft(message) => {
                 Replica::for_peer(on_raft::Message::Raft(message), peer).map(Message::from)
             }
-            Message::Survived { .. } => peer.contains(SURVIVAL).then_some(message),
-            _ => peer.contains(FORWARDING).then_some(message),
+            message => Some(message),
         }
     }
 

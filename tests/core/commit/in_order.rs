@@ -4,9 +4,8 @@ use quorate::commit::coordinator::{Request, Timer};
 use quorate::commit::{Message, Mode, Outcome};
 use quorate::either::Either;
 use quorate::id::RequestId;
-use quorate::machine::{Capabilities, Machine};
 
-use crate::bench::{Bench, C, Site, n, tx};
+use crate::bench::{Bench, C, n, tx};
 
 /// n3 prepares before n2.
 fn begin(bench: &mut Bench) {
@@ -18,11 +17,10 @@ fn begin(bench: &mut Bench) {
 }
 
 #[test]
-fn an_old_participant_takes_part_without_an_announcement() {
+fn a_participant_takes_part_after_a_lost_announcement() {
     let mut bench = Bench::new(2);
     begin(&mut bench);
     let announcement = Message::Announce { tx: tx(1) };
-    assert_eq!(Site::for_peer(announcement.clone(), Capabilities::bit(24)), None);
     assert_eq!(bench.intercept(n(2)), [announcement]);
     bench.deliver_all();
     assert_eq!(bench.outcomes_at(n(2)), [(tx(1), Outcome::Commit)]);

@@ -4,9 +4,8 @@ use quorate::commit::coordinator::{Notice, Refusal, Request, WriteOff};
 use quorate::commit::{Message, Mode, Outcome, participant};
 use quorate::either::{Either, Notice::Left};
 use quorate::id::{NodeId, RequestId};
-use quorate::machine::{Capabilities, Machine};
 
-use crate::bench::{Bench, C, Site, n, tx};
+use crate::bench::{Bench, C, n, tx};
 
 fn write_off(bench: &mut Bench, participant: NodeId) -> Result<WriteOff, Refusal> {
     bench.request(C, Either::Left(Request::WriteOff { id: RequestId(0), participant }));
@@ -66,15 +65,6 @@ fn a_participant_that_returns_learns_the_outcome_only_from_peers() {
     bench.doubt(n(3));
     bench.deliver_all();
     assert_eq!(bench.outcomes_at(n(3)), [(tx(1), Outcome::Commit)]);
-}
-
-#[test]
-fn an_older_participant_gets_no_answer_instead() {
-    let message = Message::WrittenOff { tx: tx(1) };
-    assert_eq!(Site::for_peer(message.clone(), Capabilities::NONE), None);
-    assert_eq!(Site::for_peer(message.clone(), Site::CAPABILITIES), Some(message));
-    let answer = Message::Answer { tx: tx(1), outcome: None };
-    assert_eq!(Site::for_peer(answer.clone(), Capabilities::NONE), Some(answer));
 }
 
 #[test]

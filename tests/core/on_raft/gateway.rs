@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use quorate::durable::Recover;
 use quorate::id::{ClusterId, NodeId, RequestId};
-use quorate::machine::{Capabilities, Input, Machine};
+use quorate::machine::Input;
 use quorate::on_raft::{self, Member};
 use quorate::raft;
 use quorate::saga::workflow::{self, Command, Plan, PlanStep, Remedy, Returned, Status, WallTime, Work};
 use quorate::saga::{Action, Kind, SagaId, StepId, Version};
-use quorate::saga_on_raft::EngineOnRaft;
 use quorate::testing::{Application, Cluster, Node, Random};
 use quorate_core::internal::gateway::{
     Config, Failure, Fallback, Gateway, Message, Notice, Request, Submission, Timer, Verdict,
@@ -130,11 +129,6 @@ fn ended_wait(group: &mut Group) -> Option<Status> {
 fn duplicate(group: &mut Group) {
     for (from, to, message) in group.delivered.clone() {
         if !matches!(message, Message::Raft(_) | Message::ChunkSaved) {
-            assert_eq!(
-                Gateway::for_peer(message.clone(), EngineOnRaft::CAPABILITIES),
-                None,
-                "for an old release"
-            );
             group.deliver_to(to, from, message);
         }
     }
@@ -251,8 +245,6 @@ fn a_report_of_survived_calls_counts_once() {
         (FOLLOWER, report(now, 2, Action::Do), 1),
     ];
     for (from, message, spared) in reports {
-        let of_0423ce6b = EngineOnRaft::CAPABILITIES.union(Capabilities::bit(21));
-        assert_eq!(Gateway::for_peer(message.clone(), of_0423ce6b), None);
         group.step(LEADER, Input::Message { from, message });
         group.deliver_all();
         assert_eq!(running_step(&group).restarts, restarts - spared);

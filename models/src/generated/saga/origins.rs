@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use quorate::id::{NodeId, RequestId};
 use quorate::internal::gateway::{Failure, Fallback, Gateway, Message, Request, Timer, Verdict};
-use quorate::machine::{Capabilities, Machine};
+use quorate::machine::Machine;
 use quorate::on_raft;
 use quorate::raft;
 use quorate::saga::workflow::{Command, Filter, Notice, Refusal, Remedy, Returned, Status};
 use quorate::saga::{SagaId, Version};
-use quorate::saga_on_raft::EngineOnRaft;
 
 use super::callers::stamped;
 use super::fixture::SECOND;
@@ -470,18 +469,7 @@ fn strangers_get_no_reply(random: &mut Dice, follower: NodeId) {
     group.deliver();
     assert_eq!(group.take_calls().len(), 2, "another node must not drain the engine");
 
-    let forwarding = EngineOnRaft::CAPABILITIES.union(Capabilities::bit(21));
-    let report = Message::Survived { term: attempt.term, lost: attempt.term, calls: Vec::new() };
-    assert_eq!(
-        Gateway::for_peer(ask.clone(), EngineOnRaft::CAPABILITIES),
-        None,
-        "an old release gets no request"
-    );
-    assert_eq!(Gateway::for_peer(report, forwarding), None, "an old release gets no report");
-    assert!(
-        !Gateway::is_urgent(&ask) && Gateway::for_peer(ask, forwarding).is_some(),
-        "a request is ordinary"
-    );
+    assert!(!Gateway::is_urgent(&ask), "a request is ordinary");
 }
 
 fn large_values_stay_within_a_message(random: &mut Dice, follower: NodeId) {

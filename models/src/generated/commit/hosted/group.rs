@@ -470,13 +470,10 @@ const fn of_raft(message: &Message<Work>) -> Option<&raft::Message<on_raft::Chan
 /// Each layer decides about its own messages.
 fn judge_capabilities(message: &Message<Work>) {
     let is_for_old_peers = match message {
-        Stored::Main(message) => {
-            !matches!(message, commit::Message::Announce { .. } | commit::Message::WrittenOff { .. })
-        }
         Stored::Adapter(PeerMessage::Group(message)) => {
             on_raft::OnRaft::<SharedHost>::for_peer(message.clone(), Capabilities::NONE).is_some()
         }
-        Stored::Adapter(_) => true,
+        Stored::Main(_) | Stored::Adapter(_) => true,
     };
     let receives = Node::for_peer(message.clone(), Capabilities::NONE).is_some();
     assert_eq!(receives, is_for_old_peers, "whether an old peer gets {message:?}");

@@ -399,10 +399,7 @@ type Step<'a> = dyn FnMut(&mut Dispatcher<Work>, &mut Vec<Action<Work>>) + 'a;
 /// The judges of the host.
 impl<M: Main<Work, Cell: Clone>> Site<M> {
     fn judge_capabilities(message: &Message<Work>) {
-        let is_new = matches!(
-            message,
-            Message::Declined { .. } | Message::WrittenOff { .. } | Message::Announce { .. }
-        );
+        let is_new = matches!(message, Message::Declined { .. });
         let receives = |peer| Host::<Work, M>::for_peer(message.clone(), peer).is_some();
         assert_eq!(receives(Capabilities::NONE), !is_new, "whether an old peer gets {message:?}");
         assert!(receives(Host::<Work, M>::CAPABILITIES), "a new peer gets {message:?}");
