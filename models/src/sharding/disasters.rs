@@ -272,7 +272,7 @@ impl Site {
         let Some(task) = self.layout.moves().next().cloned() else { return };
         let timing = Timing::default();
         let mut run = MoveRun::new(&task, &timing, COMMAND_BYTES, Time::ZERO);
-        run.skip_silent_source(&self.layout, &timing, Time::ZERO.after(timing.stuck_after), |_| true);
+        run.skip_silent_source(&self.layout, &timing, Time::ZERO.after(timing.stuck_after));
         if let Some(MoverCall::Write(id, step)) = run.call() {
             let reply = self.submit(id, step);
             run.on_group(reply, &self.layout);

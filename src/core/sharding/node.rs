@@ -76,11 +76,11 @@ pub use keeper::{Chore, Keeper};
 pub use leader::{MoveQueue, MoveRun, OfferWatch, Pace, Reporter, group_limits};
 pub use map_attempts::{MapAttempts, MapStep};
 pub use operation::{Operation, Read, Submission, Write};
-pub use operator::{Progress, Request, is_basic, operated};
+pub use operator::{Progress, Request, operated};
 pub use readiness::{condition_after_start, node_condition};
 pub use rescue::{
     Rescue, RescueStep, Rescued, add_rescued, admits_backup, awaits_restore, is_of_one_shard, is_own_backup,
-    outdated_reader, record_predecessor,
+    record_predecessor,
 };
 pub use salvage::{Claims, Remedy, SILENT_MEMBER, members_left};
 pub use saved::Saved;

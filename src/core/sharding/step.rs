@@ -102,16 +102,6 @@ pub enum Obstacle {
     NoDestination,
 }
 
-impl Obstacle {
-    /// Whether every release can decode this variant. The others must not be sent to an older node.
-    pub(super) const fn is_basic(self) -> bool {
-        matches!(
-            self,
-            Self::LogTime | Self::Archive | Self::Unreadable | Self::DestinationDown | Self::Conflict
-        )
-    }
-}
-
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

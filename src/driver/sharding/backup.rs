@@ -148,7 +148,7 @@ impl Drop for Snapshots {
 }
 
 fn notify_all(shared: &Shared, id: u64, call: &BackupCall) {
-    for (node, _) in shared.layout().nodes().filter(|(node, _)| shared.has_operations(*node)) {
+    for (node, _) in shared.layout().nodes().filter(|(node, _)| shared.host.has_answered(*node)) {
         shared.link.notify(node, Call::Backup(id, call.clone()));
     }
 }

@@ -29,7 +29,7 @@ impl SharedGate {
         lock(&self.gate)
     }
 
-    pub(super) fn report_outdated(&self, from: NodeId) {
+    fn report_outdated(&self, from: NodeId) {
         if lock(&self.reported).admits(from) {
             let text = format!("{from} runs a release that is too old for this cluster: upgrade it");
             self.on_link_error.report(LinkError::new(LinkErrorKind::Outdated, None, text));

@@ -13,14 +13,14 @@ use super::leader::{keep_pace, make_call};
 use super::pause::Pause;
 use super::shared::Shared;
 use super::survivors::{ask_previous_owners, read_best, read_rivals};
-use super::{Error, Node, Objection, RecoveryError, Rescued, Sharded};
+use super::{Node, RecoveryError, Rescued, Sharded};
 use crate::driver::runtime::monitor::block_on;
 use crate::driver::runtime::{files, lock};
 use crate::driver::service::RecoveryPlan;
 use crate::id::GroupId;
 use crate::internal::sharding::{
     BackupHeader, Claims, MoveRun, Remedy, Rescue, RescueStep, add_rescued, admits_backup, awaits_restore,
-    is_of_one_shard, is_own_backup, outdated_reader, record_predecessor,
+    is_of_one_shard, is_own_backup, record_predecessor,
 };
 use crate::sharding::{Group, Layout, ShardMove};
 
@@ -73,7 +73,6 @@ impl<S: Sharded> Node<S> {
 
     /// As [`restore`](Self::restore), although a survivor is newer or silent, or a previous owner is silent. **Writes that only they
     /// have are lost, in all lost groups**, so read the [plan](Self::plan_restore) first.
-    /// It also accepts [outdated](Objection::Outdated) nodes, beside which a failure can lose an arriving shard.
     ///
     /// # Errors
     /// [`RecoveryError`].
@@ -266,7 +265,7 @@ impl<S: Sharded> Node<S> {
     }
 
     /// As [`recover_group`](Self::recover_group), without the survivors and previous owners that cannot be read. **Writes that only they
-    /// have are lost.** It also accepts [outdated](Objection::Outdated) nodes, beside which a failure can lose an arriving shard.
+    /// have are lost.**
     ///
     /// # Errors
     /// [`RecoveryError`].
@@ -420,14 +419,6 @@ async fn carry_out<S: Sharded>(
         claims.map_or(Ok(()), |claims| claims.check_holders(&layout)).map_err(RecoveryError::Unasked)?;
         match rescue.next(&layout, &lightest).map_err(RecoveryError::Obstructed)? {
             RescueStep::Change(change) => {
-                let host = &pause.shared.host;
-                if let Some(node) = outdated_reader(&layout, &change, |node| host.supports_survivors(node)) {
-                    if doubts == Doubts::Refuse {
-                        return Err(Error::Refused(Objection::Outdated(node)).into());
-                    }
-                    rescue.forgo_bypass();
-                    continue;
-                }
                 // If the map rejects the change, just continue: the rescue chooses its next step from a fresh
                 // layout.
                 if let Ok(epoch) = pause.shared.change(change.clone()).await? {

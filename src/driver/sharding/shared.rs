@@ -102,13 +102,6 @@ impl Shared {
         followed.or_else(|| lock(&self.contacts).leader())
     }
 
-    /// The leader of the map, if it is known to run an earlier release that cannot decode all calls (see
-    /// `Call::is_basic`).
-    pub(super) fn outdated_leader(&self) -> Option<NodeId> {
-        let leader = lock(&self.contacts).leader();
-        leader.filter(|leader| self.host.has_operations(*leader) == Some(false))
-    }
-
     pub(super) fn last_briefing(&self) -> Briefing {
         let layout = self.layout();
         lock(&self.briefing).current(&layout, &self.timing, self.executor.now())
@@ -268,12 +261,8 @@ impl Shared {
         contacts
     }
 
-    pub(super) fn has_operations(&self, node: NodeId) -> bool {
-        self.host.has_operations(node) == Some(true)
-    }
-
     async fn relay(self: Arc<Self>, caller: NodeId, leader: NodeId, call: MapCall) -> Outcome {
-        if !self.host.reaches(leader) || !self.has_operations(leader) {
+        if !self.host.reaches(leader) {
             return Err(Failure::ABSENT);
         }
         reached("sharding: a call is relayed");
@@ -291,7 +280,7 @@ impl Shared {
         call: MapCall,
         timeout: Duration,
     ) -> Outcome {
-        let relay = lock(&self.checkup).relay(to, |node| self.has_operations(node));
+        let relay = lock(&self.checkup).relay(to, |node| self.host.has_answered(node));
         let Some(relay) = relay.filter(|_| !self.host.reaches(to)) else {
             return self.call(to, Call::Map(call), timeout).await;
         };
@@ -302,13 +291,10 @@ impl Shared {
         outcome.ok_or(Failure::SILENCE)?
     }
 
-    /// Makes one attempt at a call to `to`, which may be this node. A call that `to` may be unable to decode
-    /// fails without being sent.
+    /// Makes one attempt at a call to `to`, which may be this node.
     pub(super) async fn call(self: &Arc<Self>, to: NodeId, call: Call, timeout: Duration) -> Outcome {
         let outcome = if to == self.profile.id {
             self.executor.timeout(timeout, self.serve(to, call)).await
-        } else if !call.is_basic() && !self.has_operations(to) {
-            return Err(Failure::ABSENT);
         } else {
             let outcome = self.link.call(&self.executor, to, call, timeout).await;
             lock(&self.contacts).on_call(to, outcome.is_some());
@@ -321,9 +307,6 @@ impl Shared {
     /// may have run.
     pub(super) async fn call_map(self: &Arc<Self>, call: MapCall) -> Result<(Answer, bool), Error> {
         let mut attempts = MapAttempts::new(&call, &self.timing, self.executor.now());
-        if let Some(leader) = self.outdated_leader().filter(|_| !Call::Map(call.clone()).is_basic()) {
-            return Err(Error::Refused(Objection::Outdated(leader)));
-        }
         while !self.executor.is_closed() {
             let layout = self.layout();
             let step =

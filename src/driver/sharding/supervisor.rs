@@ -8,7 +8,7 @@ use super::shared::Shared;
 use crate::driver::runtime::{either, lock};
 use crate::driver::service::{Leadership, Service};
 use crate::id::NodeId;
-use crate::internal::sharding::{Agenda, Answer, Failure, MapCall, Outcome, Request, Steward, is_basic};
+use crate::internal::sharding::{Agenda, Answer, Failure, MapCall, Outcome, Request, Steward};
 use crate::replicated::Cause;
 use crate::sharding::{Change, Epoch, Layout, MapCommand, MapError, MapResponse, ShardMap};
 
@@ -37,12 +37,7 @@ pub(super) async fn serve(shared: Arc<Shared>, from: NodeId, call: MapCall) -> O
         return Err(Failure::not_leader(shared.map_leader(), &shared.layout()));
     };
     let office = Office { shared: Arc::clone(&shared), map, leadership };
-    let is_outdated = shared.host.has_operations(from) == Some(false);
     Ok(match call {
-        MapCall::Follow { .. } if is_outdated && !is_basic(&shared.layout()) => {
-            shared.link.gate.report_outdated(from);
-            return Err(Failure::AnswerNotSent);
-        }
         MapCall::Command(command) => Answer::Map(office.write(command).await?),
         MapCall::Follow { epoch, disk, joining, halted } => {
             office.steward(|steward| steward.on_heartbeat(&shared.layout(), from, disk, joining, halted))?;
@@ -57,7 +52,7 @@ pub(super) async fn serve(shared: Arc<Shared>, from: NodeId, call: MapCall) -> O
         }
         MapCall::Progress => {
             let progress = office.agenda(&*office.current().await?)?.progress();
-            Answer::of_progress(progress, shared.has_operations(from))
+            Answer::of_progress(progress)
         }
         MapCall::Report(report) => {
             office.steward(|steward| steward.on_report(from, report))?;
@@ -147,9 +142,6 @@ impl Office {
         let is_leaving = matches!(request, Request::Drain(_) | Request::Remove(_));
         let _turn = if is_leaving { Some(Turn::take(&self.shared).await?) } else { None };
         let layout = self.current().await?;
-        if let Err(objection) = request.check_support(&layout, |node| self.shared.has_operations(node)) {
-            return Ok(Err(objection));
-        }
         let changes = match self.steward(|steward| steward.resolve(request, &layout))? {
             Ok(changes) => changes,
             Err(objection) => return Ok(Err(objection)),

@@ -162,9 +162,6 @@ fn ask(
     if !shared.reaches(node) {
         return Err(SILENT_MEMBER);
     }
-    if !shared.host.supports_survivors(node) {
-        return Err("its release cannot report its log: upgrade it");
-    }
     let timeout = shared.timing.request_timeout.saturating_mul(LOAD_TIMEOUTS);
     match block_on(shared.call(node, Call::Survivor(snapshots.id, group), timeout)) {
         Ok(Answer::Survivor(last, age)) => Ok((last, age)),

@@ -22,21 +22,20 @@ fn latest_move(shards: &Shards) -> MoveId {
 }
 
 #[test]
-fn a_move_waits_for_a_source_of_an_earlier_release() {
+fn a_move_waits_only_a_while_for_a_silent_source() {
     let mut shards = founded();
     shards.begin("a", B);
     shards.change(Change::Undo(latest_move(&shards))).unwrap();
     let layout = shards.layout();
     let timing = Timing::default();
-    let called_after = |wait, has_watch: bool| {
+    let called_after = |wait| {
         let mut run = MoveRun::new(layout.moves().next().unwrap(), &timing, 1 << 20, Time::ZERO);
-        run.skip_silent_source(layout, &timing, Time::ZERO.after(wait), |_| has_watch);
+        run.skip_silent_source(layout, &timing, Time::ZERO.after(wait));
         let Some(MoverCall::Write(group, _)) = run.call() else { panic!("{run:?}") };
         group
     };
-    assert_eq!(called_after(timing.stuck_after / 2, true), A);
-    assert_eq!(called_after(timing.stuck_after, true), B);
-    assert_eq!(called_after(timing.stuck_after, false), A);
+    assert_eq!(called_after(timing.stuck_after / 2), A);
+    assert_eq!(called_after(timing.stuck_after), B);
 }
 
 #[test]

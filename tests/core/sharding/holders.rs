@@ -119,6 +119,5 @@ fn too_few_nodes_are_refused_before_a_source_drops_its_shard() {
     let mut shards = founded();
     lose_destination(&mut shards);
     let mut rescue = Rescue::giving_up(B, <Texts>::default(), Duration::ZERO).with_replicas(3);
-    rescue.forgo_bypass();
     assert_eq!(rescue.next(shards.layout(), &[NodeId(3)]), Err(Obstacle::NoDestination));
 }

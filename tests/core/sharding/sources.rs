@@ -8,7 +8,7 @@ use quorate::replicated::backup::{RecoverySource, SourceVerdict};
 use quorate::replicated::{ActiveLevel, StateMachine};
 use quorate::sharding::{Change, KeyRange, Layout, MovePhase, Obstacle};
 use quorate_core::internal::replicated::{UtcTime, plan_service};
-use quorate_core::internal::sharding::{Claims, Cut, Remedy, Rescue, RescueStep, outdated_reader};
+use quorate_core::internal::sharding::{Claims, Cut, Remedy, Rescue, RescueStep};
 
 use crate::pure::{A, B, C, Shards, Texts, founded, key};
 
@@ -152,26 +152,17 @@ fn restoring(shards: &mut Shards) -> Rescue<Texts> {
     Rescue::from_backup(vec![KeyRange::all()], shards.group(A).clone(), is_of_this_cluster, NOW).unwrap()
 }
 
-/// Commit 0423ce6b cannot decode a bypass, and drops the shard after a `Free`.
+/// A `Free` would make the previous owner drop the shard before a new group has it.
 #[test]
-fn a_rescue_beside_an_earlier_release_needs_no_bypass() {
-    for is_outdated in [false, true] {
-        let mut shards = founded();
-        let mut rescue = restoring(&mut shards);
-        shards.write(A, "a", "after the backup", None).unwrap();
-        lose_destination(&mut shards);
-        if is_outdated {
-            rescue.forgo_bypass();
-        }
-        let (keys, changes) = carry_out(&mut shards, rescue, None);
-        assert_eq!(keys, Ok(1));
-        assert!(!changes.iter().any(|change| matches!(change, Change::Free(_))));
-        // Node 2 is written off.
-        let reader = changes
-            .iter()
-            .find_map(|change| outdated_reader(shards.layout(), change, |node| node == NodeId(1)));
-        assert_eq!(reader, (!is_outdated).then_some(NodeId(3)));
-    }
+fn a_rescue_bypasses_a_missed_move() {
+    let mut shards = founded();
+    let rescue = restoring(&mut shards);
+    shards.write(A, "a", "after the backup", None).unwrap();
+    lose_destination(&mut shards);
+    let (keys, changes) = carry_out(&mut shards, rescue, None);
+    assert_eq!(keys, Ok(1));
+    assert!(!changes.iter().any(|change| matches!(change, Change::Free(_))));
+    assert!(changes.iter().any(|change| matches!(change, Change::Bypass(_))));
 }
 
 #[test]

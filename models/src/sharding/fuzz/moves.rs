@@ -133,7 +133,7 @@ impl Fixture {
         // The map refuses to undo a move that was decided meanwhile.
         _ = pace.undo.map(|undo| layout.apply(&undo));
         if run.call().is_none() || queue.is_overtaken(&task, layout) {
-            queue.end(run, layout);
+            queue.end(run);
             *running = None;
         }
         Ok(())

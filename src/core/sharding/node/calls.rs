@@ -31,7 +31,7 @@ pub enum Note {
     Call(u64, Call),
     Outcome(u64, Outcome),
     /// The sender cannot reach the named node, and asks the receiver to forward this parcel of Raft messages,
-    /// by one hop only. Both need [`SELF_REPAIR`](crate::versions::SELF_REPAIR).
+    /// by one hop only.
     Relay(NodeId, Parcel),
     /// A parcel of Raft messages that the sender forwards on behalf of the named node.
     Relayed(NodeId, Parcel),
@@ -51,28 +51,8 @@ pub enum Call {
     /// For a node that holds replicas. The number identifies the backup.
     Backup(u64, BackupCall),
     /// Asks a surviving member of a lost group to apply its whole log to a copy of its state, and to keep the
-    /// result as a snapshot that the caller can fetch under this backup id. The callee needs
-    /// [`SURVIVORS`](crate::versions::SURVIVORS).
+    /// result as a snapshot that the caller can fetch under this backup id.
     Survivor(u64, GroupId),
-}
-
-impl Call {
-    /// Whether a node of an earlier release, without the capability
-    /// [`OPERATIONS`](crate::versions::OPERATIONS), can decode this call.
-    pub const fn is_basic(&self) -> bool {
-        match self {
-            Self::Group(..) | Self::Map(MapCall::Command(_) | MapCall::Follow { .. } | MapCall::Progress) => {
-                true
-            }
-            Self::Map(MapCall::Operate(request)) => request.is_basic(),
-            Self::Map(MapCall::Obstructed(_, obstacle)) => obstacle.is_basic(),
-            Self::Map(MapCall::Report(_) | MapCall::Pause | MapCall::Resume | MapCall::Brief(..))
-            | Self::Relay(..)
-            | Self::Relayed(..)
-            | Self::Backup(..)
-            | Self::Survivor(..) => false,
-        }
-    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -107,8 +87,7 @@ pub enum MapCall {
     /// Pauses the planner for a few report intervals, or extends the caller's current pause.
     Pause,
     Resume,
-    /// Like `Report`, but also exchanges briefings (see `briefing.rs`). The leader needs
-    /// [`BRIEFINGS`](crate::versions::BRIEFINGS). This call is never relayed.
+    /// Like `Report`, but also exchanges briefings (see `briefing.rs`). This call is never relayed.
     Brief(NodeReport, Box<Briefing>),
 }
 
@@ -121,6 +100,7 @@ pub enum Answer {
     Map(MapResponse),
     News(News),
     Operated(Result<Epoch, Objection>),
+    /// What release 0.1.4 sends for `Explained` if it has not yet connected to the caller.
     Progress(Progress),
     Noted,
     /// A `Progress` together with its hindrances, which its own encoding omits so that earlier releases can
@@ -136,14 +116,10 @@ pub enum Answer {
 }
 
 impl Answer {
-    /// The answer to [`MapCall::Progress`], in a form that the caller can decode.
-    pub fn of_progress(mut progress: Progress, has_operations: bool) -> Self {
+    /// The answer to [`MapCall::Progress`].
+    pub fn of_progress(mut progress: Progress) -> Self {
         let hindrances = core::mem::take(&mut progress.hindrances);
-        if has_operations {
-            return Self::Explained(progress, hindrances);
-        }
-        progress.obstacles.retain(|(_, obstacle)| obstacle.is_basic());
-        Self::Progress(progress)
+        Self::Explained(progress, hindrances)
     }
 
     pub fn into_progress(self) -> Option<Progress> {

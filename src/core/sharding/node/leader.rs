@@ -10,7 +10,7 @@ use crate::replicated::{self, Cause};
 use crate::sharding::step::{Action, Reply};
 use crate::sharding::{
     Change, Epoch, GroupLimits, KeyRange, Layout, MapError, Measure, MoveId, MovePhase, Mover, MoverCall,
-    NodeInfo, Obstacle, Shard, ShardMove, Step, StepReply,
+    Obstacle, Shard, ShardMove, Step, StepReply,
 };
 use crate::time::Time;
 
@@ -39,13 +39,11 @@ pub struct MoveQueue {
     /// The move that this leader has just finished. Our layout may still list it, and we must not run it
     /// again.
     done: Option<MoveId>,
-    /// Why the current move fails.
-    obstacle: Option<Obstacle>,
 }
 
 impl MoveQueue {
     pub const fn new(group: GroupId) -> Self {
-        Self { group, done: None, obstacle: None }
+        Self { group, done: None }
     }
 
     /// The move to run, if there is one.
@@ -62,16 +60,9 @@ impl MoveQueue {
         })
     }
 
-    /// Call this when a run has finished or was abandoned. Returns the obstacle if the move is over and has
-    /// failed.
-    ///
-    /// In that case, wait for [`stuck_after`](Timing::stuck_after) if the leader of the map runs an earlier
-    /// release. Its planner does not back off, and would immediately start the same move again.
-    pub fn end(&mut self, run: &MoveRun, layout: &Layout) -> Option<Obstacle> {
+    /// Call this when a run has finished or was abandoned.
+    pub fn end(&mut self, run: &MoveRun) {
         self.done = run.mover.call().is_none().then_some(run.id);
-        self.obstacle = run.obstacle.or(self.obstacle);
-        let has_ended = self.done.is_some() || self.task(layout).is_none_or(|now| now.id != run.id);
-        self.obstacle.take_if(|_| has_ended)
     }
 
     /// The move that this group's leader should drive. While the move is undecided, only the source drives
@@ -175,19 +166,10 @@ impl MoveRun {
     /// Stops waiting for the source of an undone move after [`stuck_after`](Timing::stuck_after), because the
     /// destination cannot take part in another move meanwhile.
     ///
-    /// The source must then resume by itself, or its keys could stay paused for ever. So we do this only if
-    /// every member that could still lead it runs a release with an [`OfferWatch`] (`has_watch`).
-    pub fn skip_silent_source(
-        &mut self,
-        layout: &Layout,
-        timing: &Timing,
-        now: Time,
-        has_watch: impl Fn(NodeId) -> bool,
-    ) {
-        let Some(source) = self.mover.resuming_source().and_then(|id| layout.group(id)) else { return };
-        let is_gone = |id: NodeId| layout.node(id).is_some_and(NodeInfo::is_written_off);
-        let can_resume = source.members.iter().all(|id| has_watch(*id) || is_gone(*id));
-        if can_resume && self.idle_time(now) >= timing.stuck_after {
+    /// The source then resumes by itself, through its [`OfferWatch`].
+    pub fn skip_silent_source(&mut self, layout: &Layout, timing: &Timing, now: Time) {
+        let has_source = self.mover.resuming_source().is_some_and(|id| layout.group(id).is_some());
+        if has_source && self.idle_time(now) >= timing.stuck_after {
             self.mover.skip_source();
         }
     }

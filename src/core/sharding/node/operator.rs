@@ -28,26 +28,6 @@ pub enum Request {
 }
 
 impl Request {
-    /// Whether every release can decode the request and its changes.
-    pub(super) const fn is_basic(&self) -> bool {
-        !matches!(self, Self::SetRepairDelay(_) | Self::SetMaintenance(..))
-    }
-
-    /// Rejects a request that would make the layout undecodable for a node of an earlier release, unless
-    /// every node that is not written off `has_operations`. If the layout already has such a part, there is
-    /// nothing left to protect.
-    pub fn check_support(
-        &self,
-        layout: &Layout,
-        has_operations: impl Fn(NodeId) -> bool,
-    ) -> Result<(), Objection> {
-        if self.is_basic() || !is_basic(layout) {
-            return Ok(());
-        }
-        let outdated = layout.nodes().find(|(id, node)| !node.is_written_off() && !has_operations(*id));
-        outdated.map_or(Ok(()), |(id, _)| Err(Objection::Outdated(id)))
-    }
-
     /// Translates the request into changes of the layout. A drain, removal, split or move that has already
     /// taken effect causes no further change, so that it is safe to retry.
     pub(super) fn resolve(
@@ -92,11 +72,6 @@ impl Request {
             }
         })
     }
-}
-
-/// Whether every release can decode the layout and its changes.
-pub const fn is_basic(layout: &Layout) -> bool {
-    layout.repairs.is_none()
 }
 
 fn drain(layout: &Layout, node: NodeId, goals: &Goals) -> Result<Change, Objection> {

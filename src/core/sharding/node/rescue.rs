@@ -7,7 +7,7 @@
 //! cluster starts with all keys in one lost group.
 //!
 //! The copy may predate a move into the lost group (a *missed move*). If the previous owner is not lost, we
-//! fetch that shard from it. We normally *bypass* such a move: we free the lost group but leave the move
+//! fetch that shard from it. We *bypass* such a move: we free the lost group but leave the move
 //! unfinished, so that the previous owner keeps the shard until a new group has it, and a retry can fetch it
 //! again.
 
@@ -90,17 +90,6 @@ impl Change {
     }
 }
 
-/// If `change` is a bypass, returns a node that may be unable to decode the resulting layout, because it is
-/// not known to have [`SURVIVORS`](crate::versions::SURVIVORS).
-pub fn outdated_reader(
-    layout: &Layout,
-    change: &Change,
-    supports_survivors: impl Fn(NodeId) -> bool,
-) -> Option<NodeId> {
-    let Change::Bypass(_) = change else { return None };
-    layout.nodes().find(|(id, node)| !node.is_written_off() && !supports_survivors(*id)).map(|(id, _)| id)
-}
-
 /// Whether `obstacle` is caused by the keys or values of one shard, so that other shards can still move.
 pub const fn is_of_one_shard(obstacle: Obstacle) -> bool {
     matches!(obstacle, Obstacle::TooLarge | Obstacle::Unreadable)
@@ -150,7 +139,6 @@ pub struct Rescue<S> {
     arrival: Option<Arrival<S>>,
     /// Missed moves that we no longer fetch: their source has dropped the shard, or its loss was accepted.
     dropped: Vec<MoveId>,
-    may_bypass: bool,
     /// The number of members that a new group should have.
     replicas: usize,
     /// The ranges that cannot move, and why. We rescue the rest of the stage and then fail, before a later
@@ -291,7 +279,6 @@ impl<S: Keyed> Rescue<S> {
             later_stages: Vec::new(),
             arrival: None,
             dropped: Vec::new(),
-            may_bypass: true,
             replicas: 1,
             skipped: Vec::new(),
             unix_time,
@@ -367,12 +354,6 @@ impl<S: Keyed> Rescue<S> {
             Change::Move { range, .. } => self.own = Some((MoveId(epoch.0), range)),
             _ => {}
         }
-    }
-
-    /// Finishes moves into the lost group instead of bypassing them, because older releases cannot decode a
-    /// bypass. The previous owner then drops the shard, which exists only in our memory for a while.
-    pub const fn forgo_bypass(&mut self) {
-        self.may_bypass = false;
     }
 
     /// The mover for [`RescueStep::Run`].
@@ -503,7 +484,7 @@ impl<S: Keyed> Rescue<S> {
     fn continue_move(&self, task: &ShardMove, group: Option<GroupId>, layout: &Layout) -> RescueStep {
         if task.phase == MovePhase::Copying && !self.is_own(task) {
             RescueStep::Change(Change::Undo(task.id))
-        } else if self.may_bypass && group == Some(task.to) && layout.awaits_rescue(task) {
+        } else if group == Some(task.to) && layout.awaits_rescue(task) {
             // Finishing the move would make its source drop what may be the last copy on disk. After a
             // bypass, the source's own mover finishes it once a new group has the shard.
             RescueStep::Change(Change::Bypass(task.id))

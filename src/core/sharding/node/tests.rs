@@ -230,7 +230,7 @@ fn a_move_without_progress_is_undone() {
 }
 
 #[test]
-fn an_obstacle_is_reported_when_its_move_has_ended() {
+fn an_overtaken_move_is_run_again_in_its_new_phase() {
     let layout = moving();
     let mut queue = MoveQueue::new(SOURCE);
     assert_eq!(MoveQueue::new(DESTINATION).next(&layout), None);
@@ -241,9 +241,8 @@ fn an_obstacle_is_reported_when_its_move_has_ended() {
 
     let undone = changed(layout.clone(), &[Change::Undo(task.id)]);
     assert!(queue.is_overtaken(task, &undone));
-    assert_eq!(queue.end(&run, &undone), None);
-    let run = MoveRun::new(queue.next(&undone).unwrap(), &Timing::default(), 1 << 20, at(2));
-    assert_eq!(queue.end(&run, &changed(undone, &[Change::Forget(task.id)])), Some(Obstacle::Archive));
+    queue.end(&run);
+    assert_eq!(queue.next(&undone).map(|again| again.id), Some(task.id));
 }
 
 #[test]
@@ -285,19 +284,4 @@ fn a_heartbeat_from_another_disk_does_not_count() {
     steward.on_heartbeat(&layout, NodeId(1), 1, None, Vec::new());
     steward.on_heartbeat(&layout, NodeId(2), 9, None, Vec::new());
     assert_eq!(steward.news(&layout, NodeId(1), layout.clone().into()).silent, [NodeId(2), NodeId(3)]);
-}
-
-#[test]
-fn an_earlier_release_gets_nothing_that_it_cannot_read() {
-    let request = Request::SetMaintenance(NodeId(1), true);
-    assert!(!Call::Map(MapCall::Operate(request.clone())).is_basic());
-    let refusal = request.check_support(&founded(), |node| node != NodeId(3));
-    assert_eq!(refusal, Err(Objection::Outdated(NodeId(3))));
-
-    let mut steward = Steward::new(Goals::default(), Timing::default(), Partitioning::Order);
-    steward.on_obstacle(&founded(), SOURCE, Obstacle::TooLarge);
-    steward.on_obstacle(&founded(), DESTINATION, Obstacle::Archive);
-    let has_operations = false;
-    let answer = Answer::of_progress(steward.agenda(&founded(), &[]).progress(), has_operations);
-    assert!(matches!(answer, Answer::Progress(it) if it.obstacles == [(DESTINATION, Obstacle::Archive)]));
 }

@@ -59,7 +59,6 @@ fn the_calls_of_operations_are_stable() {
         Call::Backup(7, BackupCall::End),
     ];
     calls.extend(obstacles.map(|obstacle| Call::Map(MapCall::Obstructed(GROUP, obstacle))));
-    assert!(!calls.iter().any(Call::is_basic), "an earlier release could not decode these");
     pin_notes("operations-calls", calls.into_iter().map(|call| Note::Call(9, call)));
 }
 
@@ -75,7 +74,6 @@ fn the_notes_of_relayed_letters_are_stable() {
 #[test]
 fn the_notes_about_survivors_are_stable() {
     let call = Call::Survivor(7, GROUP);
-    assert!(!call.is_basic());
     let answer = Answer::Survivor(Position { term: Term(2), index: Index(8) }, Some(DELAY));
     pin_notes("survivors", [Note::Call(9, call), Note::Outcome(9, Ok(answer))].into_iter());
 }
@@ -88,7 +86,6 @@ fn briefings_are_stable() {
     });
     let briefing: Briefing = serde_json::from_value(fields).unwrap();
     let call = Call::Map(MapCall::Brief(NodeReport::default(), Box::new(briefing.clone())));
-    assert!(!call.is_basic());
     pin_notes(
         "briefings",
         [Note::Call(9, call), Note::Outcome(9, Ok(Answer::Briefing(briefing)))].into_iter(),
