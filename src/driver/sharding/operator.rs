@@ -53,10 +53,6 @@ impl<S: Sharded> Node<S> {
     /// If the source has no leader, the map undoes the move. After another 10 s the destination drops its copy, and is free for other
     /// moves. The source resumes by itself once it has a leader.
     ///
-    /// Before it drops its copy, the destination's leader must know that every member of the source can resume by itself. Each member
-    /// announces that when it connects. So if a member has been down ever since that leader's node started, the destination keeps
-    /// waiting. To end that wait, start the member or remove it.
-    ///
     /// If the destination loses its majority before it has all keys, the map undoes the move after about 10 s. The source serves the
     /// keys meanwhile, unless it has already paused them for the last step. Paused keys resume with the undo, which needs the map's
     /// majority.
