@@ -1,7 +1,7 @@
 //! A participant that is lost for good.
 
 use quorate::commit::coordinator::{Notice, Refusal, Request, WriteOff};
-use quorate::commit::{Message, Mode, Outcome, participant};
+use quorate::commit::{Mode, Outcome, participant};
 use quorate::either::{Either, Notice::Left};
 use quorate::id::{NodeId, RequestId};
 

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use quorate::id::NodeId;
-use quorate::raft::{self, MemberChange};
-use quorate::replicated::{ActiveLevel, Cause, Error, Member, Notice, Request};
+use quorate::replicated::{ActiveLevel, Cause, Error, Request};
 
 use crate::bench::{Bench, ID, item};
 use crate::snapshots::compacting;

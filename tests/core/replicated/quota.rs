@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::raft::{self, Index};
 use quorate::replicated::{
-    Cause, CommandNumber, Config, Error, Member, Message, Notice, Replica, Request, StateMachine,
+    Cause, CommandNumber, Config, Error, Member, Notice, Replica, Request, StateMachine,
 };
 use quorate::testing::{Cluster, Node};
 use serde::{Deserialize, Serialize};

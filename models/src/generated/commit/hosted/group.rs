@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::commit::{self, Participant, TxId, Vote};
+use quorate::commit::{Participant, TxId, Vote};
 use quorate::durable::Image;
 use quorate::id::{NodeId, RequestId};
 use quorate::internal::commit::{self as hosted, Call, CallSuccess, Slot, Stored};
