@@ -34,7 +34,11 @@ const KEY: &str = "a";
 /// Your functions are not called. A retry has no backoff, no operator resolves a stuck step, and each request waits until earlier
 /// records are durable. [`docs/check/checking.md`] has an example.
 ///
-/// [`docs/check/checking.md`]: ../../quorate/manual/checking/index.html#the-plan-of-a-saga
+/// Each parallel step multiplies the states, and so does each crash. Invariants add some more.
+/// `models/README.md` has the cost of a typical plan. If the search reaches its limit, lower
+/// [`max_crashes`](Self::max_crashes), or raise [`max_states`](Self::max_states).
+///
+/// [`docs/check/checking.md`]: ../../quorate/manual/checking/index.html#ready-made-checks
 #[derive(Clone, Debug)]
 #[must_use = "call `assert_holds`"]
 pub struct PlanCheck {
@@ -183,6 +187,9 @@ fn script(name: &str, version: Version, steps: &[PlanStep]) -> Vec<Command> {
 /// | has succeeded before any compensation began | yes | yes, unless it only waits |
 /// | was compensated | as before | no |
 /// | has no undo, and its saga was compensated | as before | as before |
+///
+/// For example, `saga.status() != Status::Compensated || !saga.may_have_effect("reserve")` finds a forgotten
+/// compensation.
 #[derive(Clone, Copy, Debug)]
 pub struct SagaView<'a> {
     pub(super) saga: &'a Workflow,
