@@ -65,7 +65,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        check: [semver, upgrade --all, package]
+        check: [semver, upgrade families, upgrade kv, package]
     runs-on: ubuntu-latest
     timeout-minutes: 60
     steps:

@@ -248,17 +248,6 @@ impl<C: Payload> Raft<C> {
         Ok(raft)
     }
 
-    /// The same as [`Self::preregistered_for_tests`].
-    ///
-    /// # Errors
-    /// [`ConfigError`], if the configuration is invalid.
-    #[deprecated(
-        note = "an emptied disk can lose committed entries: use `create`, or `preregistered_for_tests`"
-    )]
-    pub fn new(member: Member) -> Result<Self, ConfigError> {
-        Self::preregistered_for_tests(member)
-    }
-
     /// A voter with an empty log, in a cluster whose voters have already registered: for tests, simulations and
     /// benchmarks.
     ///

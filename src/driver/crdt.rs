@@ -16,7 +16,7 @@
 //! let updates = stock.subscribe();
 //!
 //! stock.change_all([MapOp::Update("shelf".into(), 2), MapOp::Update("cellar".into(), -2)]).wait()?;
-//! assert_eq!(stock.read(|stock| stock.lookup("shelf").map(PnCounter::value)), Some(2));
+//! assert_eq!(stock.read(|stock| stock.get("shelf").map(PnCounter::value)), Some(2));
 //! assert_eq!(updates.recv(), Some(Update::Changed(vec!["cellar".into(), "shelf".into()])));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
@@ -174,7 +174,7 @@ impl<S: Syncable> SyncedCrdt<S> {
     /// # Errors
     /// The operating system could not create a thread.
     pub fn set_peer(&self, peer: NodeId, address: impl Into<Endpoint>) -> io::Result<()> {
-        self.0.handle.set_peer_endpoint(peer, address.into())
+        self.0.handle.set_peer(peer, address)
     }
 
     /// Stops all exchange with a node, until its address is [set](Self::set_peer) again. It remains a member.

@@ -72,10 +72,6 @@ impl<S: Application> Machine for Replica<S> {
 
     const CAPABILITIES: Capabilities = level::CAPABILITIES;
 
-    fn for_peer(message: Message, peer: Capabilities) -> Option<Message> {
-        level::for_peer(message, peer)
-    }
-
     fn configured_node(member: &Self::Config) -> Option<NodeId> {
         Some(member.me)
     }
@@ -183,10 +179,8 @@ impl<S: Application> Replica<S> {
             Message::AskVersion => {
                 cx.send_immediate(from, Message::SupportsVersion(self.supported_version()));
             }
-            Message::SupportsVersion(version) => self.on_supports(from, version, cx),
-            Message::Supports(version) => {
+            Message::SupportsVersion(version) | Message::Supports(version) => {
                 self.on_supports(from, version, cx);
-                self.on_version_reported(from, cx);
             }
             Message::SupportsLevel(level) => self.on_level_reported(from, level, cx),
             Message::Continue if from == self.raft().id() => self.on_continue(cx.now()),

@@ -3,7 +3,6 @@
 use core::fmt;
 use core::time::Duration;
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::backpressure::Backpressure;
@@ -292,21 +291,13 @@ impl<Mc: Driven> Handle<Mc> {
         taken
     }
 
-    /// Adds `peer` with the address `socket`, or changes its address; messages that are queued for the old address
+    /// Adds `peer` with this `address`, or changes its address; messages that are queued for the old address
     /// may be lost. Has no effect if the node has stopped, or if `peer` is the node itself.
     ///
     /// # Errors
     /// The operating system could not create a thread.
-    pub fn set_peer(&self, peer: NodeId, socket: SocketAddr) -> Result<(), io::Error> {
-        self.set_peer_endpoint(peer, socket.into())
-    }
-
-    /// As [`set_peer`](Self::set_peer), also for a host name.
-    ///
-    /// # Errors
-    /// The operating system could not create a thread.
-    pub fn set_peer_endpoint(&self, peer: NodeId, endpoint: Endpoint) -> Result<(), io::Error> {
-        self.shared.peers.set(peer, &endpoint)
+    pub fn set_peer(&self, peer: NodeId, address: impl Into<Endpoint>) -> Result<(), io::Error> {
+        self.shared.peers.set(peer, &address.into())
     }
 
     /// Removes `peer`. Messages to it are dropped, and its next frame closes its connection.

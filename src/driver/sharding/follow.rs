@@ -81,7 +81,7 @@ pub(super) async fn report(shared: Arc<Shared>) {
         let unreachable = lock(&shared.checkup).on_links(others.map(|node| (node, host.reaches(node))));
         let relayed = core::mem::take(&mut *lock(&shared.link.relayed));
         relayed.into_iter().for_each(|(author, relay)| lock(&shared.checkup).on_relayed(author, relay));
-        let detours = lock(&shared.checkup).detours(|node| host.supports_self_repair(node));
+        let detours = lock(&shared.checkup).detours(|node| host.has_answered(node));
         host.set_detours(detours);
         let led = shared.health().into_iter().filter(|(_, health)| {
             health.status.leader == Some(profile.id) && health.condition != Condition::Stopped
@@ -106,7 +106,7 @@ pub(super) async fn report(shared: Arc<Shared>) {
 async fn send_report(shared: &Arc<Shared>, leader: NodeId, report: NodeReport) {
     let Shared { executor, host, timing, .. } = &**shared;
     let is_direct = leader == host.id() || host.reaches(leader);
-    if !is_direct || !host.supports_briefings(leader) {
+    if !is_direct {
         drop(shared.ask_for_map(leader, MapCall::Report(report), report_interval(timing)).await);
         return;
     }

@@ -33,9 +33,7 @@ async fn move_shards(shared: &Arc<Shared>, group: GroupId) {
         let mut run = MoveRun::new(task, &shared.timing, max_command_bytes, shared.executor.now());
         let overtaken = async { _ = shared.layout_with(|layout| queue.is_overtaken(task, layout)).await };
         either(overtaken, drive(shared, group, &mut run)).await;
-        if queue.end(&run, &shared.layout()).is_some() && shared.outdated_leader().is_some() {
-            shared.executor.sleep(shared.timing.stuck_after).await;
-        }
+        queue.end(&run);
     }
 }
 
@@ -58,8 +56,7 @@ pub(super) async fn make_call(shared: &Arc<Shared>, run: &mut MoveRun, call: Mov
 /// Runs between two calls of a mover: reports a new obstacle for `group`, undoes the move if it is stuck, and
 /// sleeps for the rate limit or the backoff.
 pub(super) async fn keep_pace(shared: &Arc<Shared>, group: GroupId, run: &mut MoveRun) {
-    let has_watch = |node| shared.host.supports_self_repair(node);
-    run.skip_silent_source(&shared.layout(), &shared.timing, shared.executor.now(), has_watch);
+    run.skip_silent_source(&shared.layout(), &shared.timing, shared.executor.now());
     let reported = run.obstacle();
     let pace = run.pace(&shared.layout(), &shared.timing, shared.executor.now());
     shared.copied_bytes.fetch_add(pace.copied_bytes, Relaxed);

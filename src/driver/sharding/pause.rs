@@ -84,7 +84,7 @@ impl Drop for Pause {
         // We do not retry this call. If it is lost, the pause expires by itself, because we no longer renew
         // it.
         let leader = lock(&shared.contacts).leader();
-        if let Some(leader) = leader.filter(|leader| shared.has_operations(*leader)) {
+        if let Some(leader) = leader.filter(|leader| shared.host.has_answered(*leader)) {
             shared.link.notify(leader, Call::Map(MapCall::Resume));
         }
         shared.view.change(|view| view.is_pausing = false);

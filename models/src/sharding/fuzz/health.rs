@@ -217,9 +217,7 @@ impl Fixture {
     }
 
     fn operate(&mut self, request: Request) {
-        let changes = request
-            .check_support(&self.layout, |_| true)
-            .and_then(|()| self.steward.resolve(request, &self.layout));
+        let changes = self.steward.resolve(request, &self.layout);
         let _refused = changes.iter().flatten().try_for_each(|change| self.layout.apply(change).map(drop));
     }
 
@@ -269,7 +267,7 @@ impl Fixture {
             self.steward.on_tick(&self.layout);
         }
         let sent = self.steward.agenda(&self.layout, &FOUNDERS.map(|id| (id, Status::Voter))).progress();
-        let answer = serde_json::to_vec(&Answer::of_progress(sent.clone(), true));
+        let answer = serde_json::to_vec(&Answer::of_progress(sent.clone()));
         let answer = answer.and_then(|bytes| serde_json::from_slice::<Answer>(&bytes));
         let text = answer.ok().and_then(Answer::into_progress).ok_or(EXPLAINED)?.to_string();
         ensure(sent.hindrances.iter().all(|it| text.contains(&it.to_string())), EXPLAINED)?;

@@ -188,16 +188,13 @@ impl Notes {
     }
 
     /// Forwards a parcel from `from` to `to`, which cannot reach each other directly. It is dropped unless
-    /// our connection to `to` is open, and `to` supports relayed messages.
+    /// our connection to `to` is open.
     #[cfg(feature = "sharding")]
     pub(in crate::driver) fn relay(&self, from: NodeId, to: NodeId, parcel: Parcel, message_bytes: u32) {
         use crate::internal::sharding::Note;
-        use crate::internal::versions::SELF_REPAIR;
 
-        let announced =
-            self.0.peers.announced(to).filter(|(it, is_open)| *is_open && it.contains(SELF_REPAIR));
-        let adapted = announced.and_then(|(capabilities, _)| parcel.for_peer(capabilities));
-        match adapted.and_then(|parcel| Note::Relayed(from, parcel).encode(message_bytes).ok()) {
+        let is_open = self.0.peers.announced(to).is_some_and(|(_, is_open)| is_open);
+        match is_open.then(|| Note::Relayed(from, parcel).encode(message_bytes).ok()).flatten() {
             Some(bytes) => self.send(to, bytes),
             None => self.0.counters.messages_dropped.increment(),
         }

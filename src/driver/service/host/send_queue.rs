@@ -36,7 +36,7 @@ const NOTES: Capabilities = Capabilities::NONE;
 
 /// All groups have the same type of messages, whatever their state machines are. So one set of capabilities serves them all.
 pub(super) const DIALECT: Dialect<Parcel> =
-    Dialect { capabilities: CAPABILITIES.union(HOST).union(NOTES), for_peer: Parcel::for_peer };
+    Dialect { capabilities: CAPABILITIES.union(HOST).union(NOTES), for_peer: |parcel, _| Some(parcel) };
 
 /// Filters incoming messages by their sender, to keep out the hosts of another cluster that uses the same
 /// ids.

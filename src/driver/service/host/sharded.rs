@@ -17,8 +17,6 @@ use crate::durable::Identity;
 use crate::id::NodeId;
 use crate::internal::replicated::{Application, HostSpace, Parcel, Vitals};
 use crate::internal::sharding::Note;
-use crate::internal::versions::{BRIEFINGS, OPERATIONS, SELF_REPAIR, SURVIVORS};
-use crate::machine::Capabilities;
 use crate::replicated::backup::BackupStep;
 use crate::replicated::{Cause, Error};
 use crate::time::Time;
@@ -45,9 +43,11 @@ impl Detours {
     ) -> (NodeId, Vec<Parcel>) {
         let is_open = || peers.announced(to).is_some_and(|(_, is_open)| is_open);
         let Some(&relay) = self.relays.get(&to).filter(|_| !is_open()) else { return (to, parcels) };
-        let Some((capabilities, _)) = peers.announced(relay) else { return (to, parcels) };
+        if peers.announced(relay).is_none() {
+            return (to, parcels);
+        }
         let wrap = |parcel: Parcel| {
-            let bytes = Note::Relay(to, parcel.for_peer(capabilities)?).encode(self.message_bytes).ok()?;
+            let bytes = Note::Relay(to, parcel).encode(self.message_bytes).ok()?;
             Some(Parcel::note(bytes).0)
         };
         (relay, parcels.into_iter().filter_map(wrap).collect())
@@ -79,30 +79,9 @@ impl Host {
         lock(&self.0.core.budget.latest).map(|(space, _)| space).filter(|_| self.config().enforce_quota)
     }
 
-    /// Whether `peer` has announced [`OPERATIONS`] on its latest connection. `None` before the first one.
-    pub(in crate::driver) fn has_operations(&self, peer: NodeId) -> Option<bool> {
-        if peer == self.id() {
-            return Some(true);
-        }
-        self.0.core.network.peers.announced(peer).map(|(capabilities, _)| capabilities.contains(OPERATIONS))
-    }
-
-    pub(in crate::driver) fn supports_self_repair(&self, peer: NodeId) -> bool {
-        self.has(peer, SELF_REPAIR)
-    }
-
-    pub(in crate::driver) fn supports_survivors(&self, peer: NodeId) -> bool {
-        self.has(peer, SURVIVORS)
-    }
-
-    pub(in crate::driver) fn supports_briefings(&self, peer: NodeId) -> bool {
-        self.has(peer, BRIEFINGS)
-    }
-
-    /// Whether `peer` is this host, or has announced `wanted` on its latest connection.
-    fn has(&self, peer: NodeId, wanted: Capabilities) -> bool {
-        let announced = self.0.core.network.peers.announced(peer);
-        peer == self.id() || announced.is_some_and(|(capabilities, _)| capabilities.contains(wanted))
+    /// Whether `peer` is this host, or has answered on any connection.
+    pub(in crate::driver) fn has_answered(&self, peer: NodeId) -> bool {
+        peer == self.id() || self.0.core.network.peers.announced(peer).is_some()
     }
 
     /// Sets the relay for each of these peers. Messages to a peer go through its relay only while our own
