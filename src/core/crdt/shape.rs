@@ -102,8 +102,8 @@ impl Deref for Shape {
 
     #[inline]
     fn deref(&self) -> &ShapeTree {
-        static EMPTY: ShapeTree = ShapeTree { nodes: Vec::new(), children: BTreeMap::new() };
-        self.0.as_deref().unwrap_or(&EMPTY)
+        const EMPTY: &ShapeTree = &ShapeTree { nodes: Vec::new(), children: BTreeMap::new() };
+        self.0.as_deref().unwrap_or(EMPTY)
     }
 }
 
