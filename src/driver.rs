@@ -102,12 +102,12 @@
 /// The event is queued, so that a node never waits for the subscriber. `direct` is for code on the application's threads.
 macro_rules! event {
     (direct $level:ident, $($message:tt)+) => {{
-        #[cfg(feature = "driver-tracing")]
+        #[cfg(feature = "tracing")]
         tracing::$level!($($message)+);
         event!(@timeline $level, $($message)+);
     }};
     ($level:ident, $($message:tt)+) => {{
-        #[cfg(feature = "driver-tracing")]
+        #[cfg(feature = "tracing")]
         if event!(@is_wanted $level) {
             $crate::driver::runtime::log::trace_later(format!($($message)+), |text| tracing::$level!("{text}"));
         }
@@ -119,7 +119,7 @@ macro_rules! event {
     // forward them to the `log` crate, which `event_enabled!` would miss.
     (@is_wanted $level:ident) => { true };
     (@timeline $level:ident, $($message:tt)+) => {
-        #[cfg(not(feature = "driver-tracing"))]
+        #[cfg(not(feature = "tracing"))]
         let _ = || format!($($message)+);
         #[cfg(feature = "testing")]
         $crate::driver::runtime::log_event(stringify!($level), &|| format!($($message)+));
@@ -146,7 +146,6 @@ pub mod rpc;
 mod runtime;
 #[cfg(feature = "saga")]
 pub mod sagas;
-#[cfg(feature = "raft")]
 pub mod service;
 #[cfg(feature = "sharding")]
 pub mod sharding;
@@ -158,13 +157,6 @@ pub mod transactions;
 
 #[cfg(any(feature = "coordination", feature = "events", feature = "leaderless", feature = "sharding"))]
 pub use adapter::pending::Pending;
-#[cfg(any(
-    feature = "commit",
-    feature = "crdt",
-    feature = "leaderless",
-    feature = "raft",
-    feature = "saga"
-))]
 pub use adapter::reply::ReplyFuture;
 pub use adapter::running;
 pub use event_loop::Driven;
@@ -178,7 +170,7 @@ pub use network::link;
 pub use network::link_error::{LinkError, LinkErrorKind, OnLinkError};
 pub use network::options::Options;
 pub use network::peers::PeerHealth;
-#[cfg(feature = "driver-tls")]
+#[cfg(feature = "tls")]
 pub use network::tls::{PemFile, Tls, TlsError, TlsMode};
 pub use network::undeliverable::{OnUndeliverable, Undeliverable};
 pub use runtime::Runtime;

@@ -183,14 +183,14 @@
 //! - `leaderless`: quorum replication, also `no_std`, and not enabled by default.
 //! - `coordination`, `events`, `sharding`: services on Raft, also `no_std`. Each enables `raft`. `cron` adds schedules of jobs
 //!   to `coordination`.
-//! - `std`: the driver, with threads, TCP and the stores. Enables `wire` and `raft`. The next five entries enable `std`.
+//! - `std`: the driver, with threads, TCP and the stores. Enables `raft` and `cbor`. The next five entries enable `std`.
 //! - `tokio`: the same driver on the tasks and sockets of tokio.
 //! - `tls`: mutual TLS between nodes. Needs a C compiler.
 //! - `tower`: admission control as a `tower::Layer`. Enables `resilience` and `tokio`.
 //! - `http`: a rate limit for HTTP servers such as axum, and a classifier for HTTP clients. Enables `tower`.
 //! - `tracing`, `metrics`: events and counters for the crates of these names.
 //! - `saga-json`: results of stuck steps as JSON, for tools of operators. Enables `saga` and the driver.
-//! - `redb`: reads and migrates stores of the formats 1 and 2. Without it, such a store is refused and left unchanged.
+//! - `redb`: the migration of stores of the formats 1 and 2. Without it, such a store is refused. Enables `std`.
 //! - `wire`: versioned serialisation of records and messages, and network frames. With `raft`, it enables
 //!   [`replicated`] and the machines [`on_raft`], which encode snapshots.
 //! - `cbor`: the self-describing encoding, for types of an application that change. Enables `wire`.
@@ -201,7 +201,7 @@
 //! - `check`: `id::Permute`, the renaming of nodes for symmetry reduction. Only for the package `quorate-check` and for
 //!   tests.
 //! - `manual`: the manual, as a module of this documentation. It adds no code to a program.
-#![cfg_attr(not(any(test, feature = "driver")), no_std)]
+#![cfg_attr(not(any(test, feature = "std")), no_std)]
 #![cfg_attr(
     not(all(
         feature = "raft",
@@ -217,7 +217,7 @@
         feature = "leaderless",
         feature = "routing",
         feature = "testing",
-        feature = "driver"
+        feature = "std"
     )),
     allow(rustdoc::broken_intra_doc_links, reason = "the documentation links to all families and adapters")
 )]
@@ -225,10 +225,10 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![forbid(unsafe_code)]
 
-#[cfg(feature = "driver")]
+#[cfg(feature = "std")]
 extern crate alloc;
 
-#[cfg(feature = "driver")]
+#[cfg(feature = "std")]
 #[cfg_attr(target_family = "wasm", allow(deprecated, reason = "the driver compiles there, but cannot run"))]
 pub mod driver;
 #[cfg(all(doc, not(doctest), feature = "manual"))]
@@ -262,83 +262,83 @@ mod manual {
     mod how_it_works {}
 
     #[cfg(all(feature = "commit", feature = "crdt", feature = "raft", feature = "saga"))]
-    #[cfg(all(feature = "driver", feature = "testing"))]
+    #[cfg(all(feature = "std", feature = "testing"))]
     #[doc = include_str!("../docs/embed/event-loop.md")]
     mod event_loop {}
 
-    #[cfg(all(feature = "raft", feature = "driver-tls"))]
+    #[cfg(feature = "tls")]
     #[doc = include_str!("../docs/guides/service.md")]
     mod service {}
 
-    #[cfg(all(feature = "raft", feature = "driver"))]
+    #[cfg(feature = "std")]
     #[doc = include_str!("../docs/guides/adapters.md")]
     mod adapters {}
 
-    #[cfg(all(feature = "commit", feature = "raft", feature = "driver"))]
+    #[cfg(all(feature = "commit", feature = "std"))]
     #[doc = include_str!("../docs/guides/transactions.md")]
     mod transactions {}
 
-    #[cfg(all(feature = "raft", feature = "saga", feature = "driver-tokio"))]
+    #[cfg(all(feature = "saga", feature = "tokio"))]
     #[doc = include_str!("../docs/guides/sagas.md")]
     mod sagas {}
 
-    #[cfg(all(feature = "coordination", feature = "saga", feature = "driver-tokio", feature = "testing"))]
+    #[cfg(all(feature = "coordination", feature = "saga", feature = "tokio", feature = "testing"))]
     #[doc = include_str!("../docs/check/simulation.md")]
     mod simulation {}
 
-    #[cfg(all(feature = "coordination", feature = "driver"))]
+    #[cfg(all(feature = "coordination", feature = "std"))]
     #[doc = include_str!("../docs/systems/coordination.md")]
     mod coordination {}
 
-    #[cfg(all(feature = "derive", feature = "driver"))]
+    #[cfg(all(feature = "derive", feature = "std"))]
     #[doc = include_str!("../docs/guides/crdts.md")]
     mod crdts {}
 
-    #[cfg(all(feature = "crdt", feature = "driver"))]
+    #[cfg(all(feature = "crdt", feature = "std"))]
     #[doc = include_str!("../docs/guides/lists.md")]
     mod lists {}
 
-    #[cfg(all(feature = "events", feature = "driver"))]
+    #[cfg(all(feature = "events", feature = "std"))]
     #[doc = include_str!("../docs/systems/events.md")]
     mod events {}
 
-    #[cfg(all(feature = "leaderless", feature = "driver"))]
+    #[cfg(all(feature = "leaderless", feature = "std"))]
     #[doc = include_str!("../docs/systems/leaderless.md")]
     mod leaderless {}
 
-    #[cfg(all(feature = "resilience", feature = "driver-http"))]
+    #[cfg(all(feature = "resilience", feature = "http"))]
     #[doc = include_str!("../docs/guides/admission.md")]
     mod admission {}
 
-    #[cfg(all(feature = "routing", feature = "driver-http"))]
+    #[cfg(all(feature = "routing", feature = "http"))]
     #[doc = include_str!("../docs/systems/routing.md")]
     mod routing {}
 
-    #[cfg(all(feature = "sharding", feature = "driver"))]
+    #[cfg(all(feature = "sharding", feature = "std"))]
     #[doc = include_str!("../docs/systems/sharding.md")]
     mod sharding {}
 
-    #[cfg(all(feature = "rpc", feature = "driver"))]
+    #[cfg(all(feature = "rpc", feature = "std"))]
     #[doc = include_str!("../docs/systems/calls.md")]
     mod calls {}
 
-    #[cfg(all(feature = "raft", feature = "driver"))]
+    #[cfg(feature = "std")]
     #[doc = include_str!("../docs/operate/operating.md")]
     mod operating {}
 
-    #[cfg(all(feature = "raft", feature = "driver"))]
+    #[cfg(feature = "std")]
     #[doc = include_str!("../docs/guides/disk.md")]
     mod disk {}
 
-    #[cfg(all(feature = "raft", feature = "driver"))]
+    #[cfg(feature = "std")]
     #[doc = include_str!("../docs/embed/database.md")]
     mod database {}
 
-    #[cfg(all(feature = "raft", feature = "driver-tls"))]
+    #[cfg(feature = "tls")]
     #[doc = include_str!("../docs/operate/network.md")]
     mod network {}
 
-    #[cfg(all(feature = "raft", feature = "driver-tls"))]
+    #[cfg(feature = "tls")]
     #[doc = include_str!("../docs/embed/transport.md")]
     mod transport {}
 }

@@ -3,7 +3,7 @@
 //! They cover a replicated service, as in the tutorial. Other families have types of the same names, such as
 //! `driver::sagas::Setup`. Import those by their path, which takes precedence over the prelude.
 
-#[cfg(all(feature = "driver", feature = "raft"))]
+#[cfg(feature = "std")]
 #[doc(no_inline)]
 pub use crate::driver::service::{Location, Service, Setup};
 #[doc(no_inline)]

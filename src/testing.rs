@@ -58,16 +58,16 @@
 //! When a test fails, the cluster prints its latest events. To explore all orders of events instead of one, use the
 //! model checker: the package `quorate-check`.
 
-#[cfg(feature = "driver")]
+#[cfg(feature = "std")]
 pub mod simulation;
-#[cfg(feature = "driver")]
+#[cfg(feature = "std")]
 mod store;
 
-#[cfg(all(feature = "driver", feature = "raft"))]
+#[cfg(feature = "std")]
 pub use crate::driver::service::check::check_disk_state;
 #[doc(inline)]
 pub use quorate_core::testing::*;
-#[cfg(feature = "driver")]
+#[cfg(feature = "std")]
 pub use simulation::simulate;
-#[cfg(feature = "driver")]
+#[cfg(feature = "std")]
 pub use store::check_store;

@@ -10,7 +10,6 @@ pub(super) mod own_address;
 #[cfg(any(feature = "coordination", feature = "events", feature = "leaderless", feature = "sharding"))]
 pub(super) mod pending;
 pub(super) mod prometheus;
-#[cfg(any(feature = "commit", feature = "crdt", feature = "leaderless", feature = "raft", feature = "saga"))]
 pub(super) mod reply;
 #[cfg(any(feature = "coordination", feature = "events"))]
 pub(super) mod retry;
@@ -23,14 +22,6 @@ pub(super) mod semaphore;
 /// This package pins one exact version of the core, so it knows every variant and the arm is unreachable.
 /// Each function with such an arm enables `clippy::wildcard_enum_match_arm`, which warns if a new variant
 /// would fall into it.
-#[cfg(any(
-    feature = "commit",
-    feature = "crdt",
-    feature = "leaderless",
-    feature = "raft",
-    feature = "rpc",
-    feature = "saga"
-))]
 pub(super) fn unknown_variant() -> ! {
     unreachable!("the core has a variant that the driver does not know")
 }

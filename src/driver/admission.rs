@@ -72,10 +72,10 @@
 mod call;
 mod channel;
 mod fallback;
-#[cfg(feature = "driver-http")]
+#[cfg(feature = "http")]
 pub mod http;
 mod keyed;
-#[cfg(feature = "driver-tower")]
+#[cfg(feature = "tower")]
 mod layer;
 mod limiter;
 mod listeners;
@@ -96,10 +96,10 @@ use telemetry::Telemetry;
 
 pub use call::CallError;
 pub use channel::{Consumer, Producer, SendError, channel};
-#[cfg(feature = "driver-tower")]
+#[cfg(feature = "tower")]
 pub use fallback::Fallback;
 pub use keyed::SharedKeyedLimiter;
-#[cfg(feature = "driver-tower")]
+#[cfg(feature = "tower")]
 pub use layer::{CallRules, PolicyLayer, PolicyService};
 pub use limiter::AtomicLimiter;
 pub use listeners::{Retry, Transition};

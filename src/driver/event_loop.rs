@@ -193,7 +193,6 @@ impl LoopHandle {
     }
 
     /// Why the loop stops, if it does.
-    #[cfg(feature = "raft")]
     pub(super) fn stopped(&self) -> Option<Stop> {
         self.news.read(|news| news.stop.clone())
     }

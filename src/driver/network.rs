@@ -14,9 +14,8 @@ pub(super) mod peers;
 mod routes;
 pub(super) mod slots;
 mod stream;
-#[cfg(feature = "driver-tls")]
+#[cfg(feature = "tls")]
 pub(super) mod tls;
-#[cfg(feature = "raft")]
 pub(super) mod two_way;
 pub(super) mod undeliverable;
 
@@ -87,7 +86,7 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Network<M> {
     /// `sink`.
     pub(super) fn connect(&self, mut options: Options, sink: Arc<dyn Sink<M>>) -> io::Result<()> {
         options.peer_endpoints().iter().try_for_each(|(peer, endpoint)| self.peers.set(*peer, endpoint))?;
-        #[cfg(feature = "driver-tls")]
+        #[cfg(feature = "tls")]
         if let Some(tls) = options.tls.take() {
             tls.watch(
                 options.identity.node,

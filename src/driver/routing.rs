@@ -34,24 +34,24 @@
 //!
 #![cfg_attr(feature = "manual", doc = "[`docs/systems/routing.md`]: crate::manual::routing")]
 
-#[cfg(feature = "driver-tokio")]
+#[cfg(feature = "tokio")]
 mod cache;
-#[cfg(feature = "driver-tower")]
+#[cfg(feature = "tower")]
 mod service;
 mod shared;
-#[cfg(feature = "driver-tower")]
+#[cfg(feature = "tower")]
 mod tried;
 
 use super::runtime::{Moment, Rng};
 
-#[cfg(feature = "driver-tokio")]
+#[cfg(feature = "tokio")]
 pub use cache::{Cache, CacheError, Storage};
-#[cfg(feature = "driver-http")]
+#[cfg(feature = "http")]
 pub(super) use service::Unsent;
-#[cfg(feature = "driver-tower")]
+#[cfg(feature = "tower")]
 pub use service::{BalanceError, BalanceService, RouteRules};
 pub use shared::{Picked, SharedBalancer};
-#[cfg(feature = "driver-tower")]
+#[cfg(feature = "tower")]
 pub use tried::Tried;
 
 /// A random number below `upto`.

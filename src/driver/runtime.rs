@@ -37,7 +37,7 @@ macro_rules! dispatch {
 }
 
 mod callers;
-#[cfg(all(feature = "raft", feature = "testing"))]
+#[cfg(feature = "testing")]
 pub(super) mod child;
 mod clock;
 pub(super) mod directory;
@@ -49,7 +49,7 @@ pub(super) mod limits;
 pub(super) mod log;
 pub(super) mod metrics;
 pub(super) mod monitor;
-#[cfg(feature = "driver-tokio")]
+#[cfg(feature = "tokio")]
 pub(crate) mod on_tokio;
 mod pool;
 mod probe;
@@ -62,7 +62,6 @@ pub(super) mod socket;
 mod tests;
 mod throttle;
 pub(super) mod timing_out;
-#[cfg(feature = "raft")]
 pub(super) mod tree;
 
 use core::panic::UnwindSafe;
@@ -92,7 +91,7 @@ pub enum Runtime {
     /// The tasks, timers and sockets of this tokio runtime, which must have I/O and time enabled. Only the store has a thread
     /// of its own. The machine steps on a worker thread, so a long step delays other tasks, and a task that blocks delays
     /// heartbeats. The node stops when the runtime shuts down.
-    #[cfg(feature = "driver-tokio")]
+    #[cfg(feature = "tokio")]
     Tokio(tokio::runtime::Handle),
 }
 
@@ -101,7 +100,7 @@ impl Runtime {
     ///
     /// # Panics
     /// Outside of a tokio runtime.
-    #[cfg(feature = "driver-tokio")]
+    #[cfg(feature = "tokio")]
     pub(super) fn current_tokio() -> Self {
         if_simulated!(|_| Self::Threads);
         Self::Tokio(tokio::runtime::Handle::current())
@@ -113,10 +112,10 @@ impl Runtime {
         match self {
             // Set no timer for an infinite timeout. If a test has paused tokio's clock, an idle runtime would
             // jump straight to that timer and fire it.
-            #[cfg(feature = "driver-tokio")]
+            #[cfg(feature = "tokio")]
             Self::Tokio(_) if timeout == Duration::MAX => Some(future.await),
             // tokio would round a timeout of zero up to the next millisecond.
-            #[cfg(feature = "driver-tokio")]
+            #[cfg(feature = "tokio")]
             Self::Tokio(_) if !timeout.is_zero() => tokio::time::timeout(timeout, future).await.ok(),
             _ => block_for(timeout, future),
         }
@@ -129,7 +128,7 @@ impl Runtime {
             simulated::yield_now().await;
         });
         if !matches!(self, Self::Threads) && is_busy() {
-            #[cfg(feature = "driver-tokio")]
+            #[cfg(feature = "tokio")]
             tokio::task::yield_now().await;
         }
     }
@@ -138,7 +137,7 @@ impl Runtime {
 /// A handle for cancelling a spawned task. `Dropped` means that the task never started.
 pub(in crate::driver) enum Abort {
     Dropped,
-    #[cfg(feature = "driver-tokio")]
+    #[cfg(feature = "tokio")]
     Tokio(tokio::task::AbortHandle),
     #[cfg(feature = "testing")]
     Simulated(simulated::TaskHandle),
@@ -148,7 +147,7 @@ impl Abort {
     pub(super) fn abort(self) {
         match self {
             Self::Dropped => {}
-            #[cfg(feature = "driver-tokio")]
+            #[cfg(feature = "tokio")]
             Self::Tokio(task) => task.abort(),
             #[cfg(feature = "testing")]
             Self::Simulated(task) => task.abort(),
@@ -288,7 +287,7 @@ impl Tasks {
     ) -> io::Result<()> {
         self.running.change(|running| *running += 1);
         let running = Running { tasks: Arc::clone(self), role };
-        #[cfg(feature = "driver-tracing")]
+        #[cfg(feature = "tracing")]
         let work =
             tracing::Instrument::instrument(work, tracing::info_span!(parent: None, "quorate", task = name));
         self.start(pool, name, Box::pin(work), running)
@@ -314,7 +313,7 @@ impl Tasks {
                 Some(pool) => pool.run_at_once(Box::new(|| block_on(task)))?,
                 None => spawn_thread(name, || block_on(task))?,
             },
-            #[cfg(feature = "driver-tokio")]
+            #[cfg(feature = "tokio")]
             Runtime::Tokio(handle) => drop(handle.spawn(task)),
         }
         Ok(())
@@ -327,7 +326,6 @@ impl Tasks {
 
     /// Gives threads this long to end, because their process may be about to exit. Tasks on tokio may need the
     /// caller's own thread, so we never wait for those.
-    #[cfg(feature = "raft")]
     pub(super) fn join_briefly(&self, timeout: Duration) {
         if matches!(self.runtime, Runtime::Threads) {
             block_for(timeout, self.running.until(|running| (*running == 0).then_some(())));

@@ -64,14 +64,11 @@
 mod definition;
 mod encoded;
 mod error;
-#[cfg(feature = "raft")]
 mod event;
 mod failures;
 #[cfg(feature = "saga-json")]
 mod json;
-#[cfg(feature = "raft")]
 mod recovery;
-#[cfg(feature = "raft")]
 mod replica;
 mod report;
 mod router;
@@ -97,7 +94,6 @@ use crate::id::RequestId;
 use crate::saga::SagaId;
 use crate::saga::workflow::{Command, Remedy, Request, WallTime};
 
-#[cfg(feature = "raft")]
 #[doc(inline)]
 pub use crate::internal::gateway::RecoveredSagas;
 pub use crate::saga::workflow::{Filter, Refusal, Status};
@@ -105,7 +101,6 @@ pub use crate::saga::{Cause, Policy, Resolution};
 pub use crate::time::Delay;
 pub use definition::Saga;
 pub use error::Error;
-#[cfg(feature = "raft")]
 pub use event::Event;
 pub use failures::StepStatistics;
 pub use report::{Report, StepReport, StepStatus};
@@ -138,7 +133,6 @@ struct Owner {
 }
 
 struct Node {
-    #[cfg(feature = "raft")]
     cluster: super::service::ClusterHandle<Event>,
     running: Running,
     requests: Arc<Requests>,
@@ -402,14 +396,12 @@ impl Sagas {
     }
 
     /// The members, the readiness and the events of this node, for operators and probes.
-    #[cfg(feature = "raft")]
     #[must_use]
     pub fn cluster(&self) -> &super::service::ClusterHandle<Event> {
         &self.0.cluster
     }
 
     /// The node that runs the steps, as far as this one knows. Requests need not go there.
-    #[cfg(feature = "raft")]
     #[must_use]
     pub fn leader(&self) -> Option<crate::id::NodeId> {
         self.cluster().health().status.leader
@@ -468,7 +460,6 @@ impl RunningNode for Sagas {
     forward_lifecycle!();
 
     fn is_live(&self) -> bool {
-        #[cfg(feature = "raft")]
         if matches!(self.0.running, Running::Replicated(_)) {
             return self.cluster().health().is_live();
         }
@@ -476,7 +467,6 @@ impl RunningNode for Sagas {
     }
 
     fn is_ready(&self) -> bool {
-        #[cfg(feature = "raft")]
         if matches!(self.0.running, Running::Replicated(_)) {
             return self.cluster().health().is_ready();
         }
@@ -484,10 +474,7 @@ impl RunningNode for Sagas {
     }
 
     fn to_prometheus(&self) -> String {
-        #[cfg(feature = "raft")]
-        return self.to_prometheus();
-        #[cfg(not(feature = "raft"))]
-        self.health().to_prometheus()
+        self.to_prometheus()
     }
 }
 

@@ -15,7 +15,7 @@
 //! # fn run<Counters: Sharded<Command = (String, u64), Query = String>>() -> Result<(), Box<dyn std::error::Error>> {
 //! let nodes = [(NodeId(1), "db1:7100"), (NodeId(4), "db4:7100")];
 //! let setup = Setup::new(ClusterId(1), NodeId(4), nodes).joining().in_domain("rack-2");
-//! # #[cfg(feature = "driver-tls")]
+//! # #[cfg(feature = "tls")]
 //! let setup = setup.with_secret_file("secret")?; // needed beyond loopback
 //! setup.create("data")?;
 //! let node = setup.start::<Counters>("data")?;

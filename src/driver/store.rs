@@ -3,7 +3,6 @@
 mod blocking;
 pub(super) mod directory;
 pub(super) mod gauge;
-#[cfg(any(feature = "commit", feature = "crdt", feature = "leaderless", feature = "raft"))]
 pub(super) mod label;
 pub(super) mod memory_store;
 #[cfg(all(test, feature = "redb"))]

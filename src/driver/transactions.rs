@@ -38,7 +38,6 @@
 
 mod calls;
 mod finished;
-#[cfg(feature = "raft")]
 mod replicated;
 mod resource;
 mod setup;
@@ -62,7 +61,6 @@ use crate::driver::event_loop::node::Handle;
 use crate::driver::runtime::metrics::Metrics;
 use crate::id::RequestId;
 use crate::internal::commit::{Dispatcher, Host, Main, Request, Roster};
-#[cfg(feature = "raft")]
 use crate::internal::commit_on_raft::Question;
 use waiters::{Waiter, Waiters};
 
@@ -117,7 +115,6 @@ pub struct Transactions<W: Work> {
 #[derive(Clone, Debug)]
 enum Coordinating<W: Work> {
     Alone(Arc<Node<W, Coordinator<W>>>),
-    #[cfg(feature = "raft")]
     Replicated(Arc<replicated::ReplicaNode<W>>),
 }
 
@@ -126,7 +123,6 @@ macro_rules! with_coordinator {
     ($handle:expr, |$node:ident| $body:expr) => {
         match &$handle.node {
             Coordinating::Alone($node) => $body,
-            #[cfg(feature = "raft")]
             Coordinating::Replicated($node) => $body,
         }
     };
@@ -154,7 +150,6 @@ impl<W: Work> Transactions<W> {
         let branches = branches.into_iter().collect();
         match &self.node {
             Coordinating::Alone(node) => node.run(branches),
-            #[cfg(feature = "raft")]
             Coordinating::Replicated(node) => {
                 accept(node.handle.drain(), |waiter| node.run(branches, waiter))
             }
@@ -167,7 +162,6 @@ impl<W: Work> Transactions<W> {
             Coordinating::Alone(node) => {
                 node.submit(Waiter::Status, |id| Request::Coordinator(coordinator::Request::Query { id, tx }))
             }
-            #[cfg(feature = "raft")]
             Coordinating::Replicated(node) => node.submit(Waiter::Status, Question::Status(tx)),
         }
     }
@@ -187,7 +181,6 @@ impl<W: Work> Transactions<W> {
                     node.submit(Waiter::WriteOff, request)
                 })
             }
-            #[cfg(feature = "raft")]
             Coordinating::Replicated(node) => {
                 node.submit(Waiter::WriteOff, Question::WriteOff(resource.to_owned()))
             }
@@ -195,7 +188,6 @@ impl<W: Work> Transactions<W> {
     }
 
     /// The members, the health and the events of a [replicated](Setup::replicated) coordinator; `None` for a single one.
-    #[cfg(feature = "raft")]
     #[must_use]
     pub fn cluster(&self) -> Option<&super::service::ClusterHandle> {
         match &self.node {
@@ -292,7 +284,6 @@ impl<W: Work> RunningNode for Transactions<W> {
     forward_lifecycle!();
 
     fn is_live(&self) -> bool {
-        #[cfg(feature = "raft")]
         if let Some(cluster) = self.cluster() {
             return cluster.health().is_live();
         }
@@ -300,7 +291,6 @@ impl<W: Work> RunningNode for Transactions<W> {
     }
 
     fn is_ready(&self) -> bool {
-        #[cfg(feature = "raft")]
         if let Some(cluster) = self.cluster() {
             return cluster.health().is_ready();
         }
@@ -308,7 +298,6 @@ impl<W: Work> RunningNode for Transactions<W> {
     }
 
     fn to_prometheus(&self) -> String {
-        #[cfg(feature = "raft")]
         if let Some(cluster) = self.cluster() {
             return cluster.health().to_prometheus();
         }

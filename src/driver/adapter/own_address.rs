@@ -128,7 +128,7 @@ macro_rules! network_methods {
         ///
         /// # Panics
         /// Outside of a tokio runtime.
-        #[cfg(feature = "driver-tokio")]
+        #[cfg(feature = "tokio")]
         #[must_use = "it returns the changed setup"]
         pub fn on_tokio(mut self) -> Self {
             self$(.$inner)?.options.runtime = $crate::driver::runtime::Runtime::current_tokio();
@@ -141,7 +141,7 @@ macro_rules! network_methods {
         ///
         /// # Errors
         /// The file is unreadable, or holds no secret.
-        #[cfg(feature = "driver-tls")]
+        #[cfg(feature = "tls")]
         pub fn with_secret_file(
             self,
             path: impl AsRef<std::path::Path>,
@@ -159,7 +159,7 @@ macro_rules! network_methods {
 
         /// Authenticates and encrypts the connections to other nodes with mutual TLS: with certificates of your own
         /// authority, or in a [mode](crate::driver::TlsMode) that switches a running cluster.
-        #[cfg(feature = "driver-tls")]
+        #[cfg(feature = "tls")]
         #[must_use = "it returns the changed setup"]
         pub fn with_tls(mut self, tls: $crate::driver::network::tls::Tls) -> Self {
             self$(.$inner)?.options.tls = Some(tls);

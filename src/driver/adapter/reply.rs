@@ -137,7 +137,6 @@ impl<T, E> Promise<T, E> {
     }
 
     /// Whether the reply was dropped.
-    #[cfg(any(feature = "raft", feature = "saga"))]
     pub(in crate::driver) fn is_abandoned(&self) -> bool {
         Arc::strong_count(&self.0) == 1
     }

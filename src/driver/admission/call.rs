@@ -95,7 +95,7 @@ impl SharedPolicy {
     ///
     /// # Panics
     /// Outside of a tokio runtime with timers.
-    #[cfg(feature = "driver-tokio")]
+    #[cfg(feature = "tokio")]
     pub async fn acquire(&self, max_wait: Duration) -> Result<Permit, Refusal> {
         self.admit(&Runtime::current_tokio(), Attempt::First, max_wait, None).await
     }
@@ -127,7 +127,7 @@ impl SharedPolicy {
     ///
     /// # Panics
     /// Outside of a tokio runtime with timers.
-    #[cfg(feature = "driver-tokio")]
+    #[cfg(feature = "tokio")]
     pub async fn call<T, E, F: Future<Output = Result<T, E>>>(
         &self,
         config: Config,
@@ -384,7 +384,7 @@ impl SharedBreaker {
     ///
     /// # Panics
     /// Outside of a tokio runtime with timers.
-    #[cfg(feature = "driver-tokio")]
+    #[cfg(feature = "tokio")]
     pub async fn call_within<T, E>(
         &self,
         timeout: Duration,

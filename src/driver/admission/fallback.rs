@@ -1,7 +1,7 @@
 //! Fallbacks: another source of a result, for a call that has failed or was refused.
 
 use core::ops::ControlFlow;
-#[cfg(feature = "driver-tower")]
+#[cfg(feature = "tower")]
 use core::pin::Pin;
 use core::time::Duration;
 
@@ -41,7 +41,7 @@ impl SharedPolicy {
     ///
     /// # Panics
     /// Outside of a tokio runtime with timers.
-    #[cfg(feature = "driver-tokio")]
+    #[cfg(feature = "tokio")]
     pub async fn call_or<T, E, F, G>(
         &self,
         config: Config,
@@ -76,14 +76,14 @@ fn answer<T, E>(
     if has_failed { ControlFlow::Continue(called) } else { ControlFlow::Break(called) }
 }
 
-#[cfg(feature = "driver-tower")]
+#[cfg(feature = "tower")]
 type Replace<T, E> = dyn FnOnce(Called<T, E>) -> Pin<Box<dyn Future<Output = Called<T, E>> + Send>> + Send;
 
 /// The fallback for one request through a layer: see [`CallRules::fallback`](super::CallRules::fallback).
-#[cfg(feature = "driver-tower")]
+#[cfg(feature = "tower")]
 pub struct Fallback<T, E>(Box<Replace<T, E>>);
 
-#[cfg(feature = "driver-tower")]
+#[cfg(feature = "tower")]
 impl<T, E> Fallback<T, E> {
     /// Wraps a fallback as in [`SharedPolicy::call_or`].
     pub fn new<G>(fallback: impl FnOnce(Result<T, CallError<E>>) -> G + Send + 'static) -> Self
@@ -105,7 +105,7 @@ impl<T, E> Fallback<T, E> {
     }
 }
 
-#[cfg(feature = "driver-tower")]
+#[cfg(feature = "tower")]
 impl<T, E> core::fmt::Debug for Fallback<T, E> {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         f.write_str("Fallback")

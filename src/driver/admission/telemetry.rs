@@ -2,16 +2,16 @@
 
 use crate::resilience::breaker::Change;
 use crate::resilience::policy::Notice;
-#[cfg(feature = "driver-metrics")]
+#[cfg(feature = "metrics")]
 use crate::resilience::{Outcome, policy::Refusal};
 
 #[derive(Debug)]
 pub(super) struct Telemetry {
     name: String,
-    #[cfg(feature = "driver-metrics")]
+    #[cfg(feature = "metrics")]
     counters: Counters,
     /// The gauges for the numbers of running calls and of queued calls, in that order.
-    #[cfg(feature = "driver-metrics")]
+    #[cfg(feature = "metrics")]
     gauges: [metrics::Gauge; 2],
 }
 
@@ -19,9 +19,9 @@ impl Telemetry {
     pub(super) fn new(name: &str) -> Self {
         Self {
             name: name.to_owned(),
-            #[cfg(feature = "driver-metrics")]
+            #[cfg(feature = "metrics")]
             counters: Counters::new(name),
-            #[cfg(feature = "driver-metrics")]
+            #[cfg(feature = "metrics")]
             gauges: ["quorate_policy_running", "quorate_policy_waiting"]
                 .map(|gauge| metrics::gauge!(gauge, "policy" => name.to_owned())),
         }
@@ -29,14 +29,11 @@ impl Telemetry {
 
     /// Emits the metrics and tracing events for the `notices` of one step. `before` and `after` hold the
     /// numbers of running and of queued calls.
-    #[cfg_attr(
-        not(feature = "driver-metrics"),
-        allow(unused_variables, reason = "only gauges need the numbers")
-    )]
+    #[cfg_attr(not(feature = "metrics"), allow(unused_variables, reason = "only gauges need the numbers"))]
     pub(super) fn report(&self, notices: &[Notice], before: [usize; 2], after: [usize; 2]) {
         // This runs outside the policy's lock, so threads may report out of order. Adding differences gives
         // the right total in any order, whereas setting the value could leave a stale one.
-        #[cfg(feature = "driver-metrics")]
+        #[cfg(feature = "metrics")]
         for ((gauge, before), after) in self.gauges.iter().zip(before).zip(after) {
             if before != after {
                 gauge.increment(after as f64 - before as f64);
@@ -44,7 +41,7 @@ impl Telemetry {
         }
         let name = &self.name;
         for notice in notices {
-            #[cfg(feature = "driver-metrics")]
+            #[cfg(feature = "metrics")]
             self.counters.count(notice);
             match notice {
                 Notice::Changed(Change::Opened { wait }) => {
@@ -68,7 +65,7 @@ impl Telemetry {
 
 /// Defines `Counters`, with one counter for each `name: pattern` pair, which counts the notices matching that
 /// pattern. All are registered up front, so that counting does not allocate.
-#[cfg(feature = "driver-metrics")]
+#[cfg(feature = "metrics")]
 macro_rules! counters {
     ($($event:ident: $notice:pat,)+) => {
         #[derive(Debug)]
@@ -95,7 +92,7 @@ macro_rules! counters {
     };
 }
 
-#[cfg(feature = "driver-metrics")]
+#[cfg(feature = "metrics")]
 counters! {
     admitted: Admitted { .. } | Started { .. },
     queued: Queued { .. },

@@ -171,7 +171,6 @@ impl<Mc: Machine> Inbox<Mc> {
     }
 
     /// Queues a message without waiting. Returns false, and drops the message, if the queue is full.
-    #[cfg(feature = "raft")]
     pub(in crate::driver) fn offer(&self, from: Remote, message: Mc::Message, calls: &mut Calls) -> bool {
         self.queues.change(|queues| queues.push(from, message, self.messages_max, calls).is_none())
     }

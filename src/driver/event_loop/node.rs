@@ -98,7 +98,7 @@ pub(in crate::driver) fn launch_gauged<Mc: Driven>(
         let store_closed = Arc::clone(&store_closed);
         let limits = options.limits.clone();
         move || {
-            #[cfg(feature = "driver-tracing")]
+            #[cfg(feature = "tracing")]
             let _span = tracing::info_span!("quorate", task = format!("{me}-disk")).entered();
             disk::work(store, &jobs, &node.inbox, &node.counters, &node.disk, &limits, gauge);
             store_closed.close();
@@ -208,7 +208,6 @@ impl<Mc: Driven> Shared<Mc> {
     }
 
     /// Publishes the outcome of a group that has stopped.
-    #[cfg(feature = "raft")]
     pub(in crate::driver) fn finish(&self) {
         self.publish_outcome(self.conclude());
     }

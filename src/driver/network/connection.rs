@@ -55,7 +55,7 @@ impl<'a> Connection<'a> {
     }
 
     /// Runs the TLS handshake with `peer`.
-    #[cfg(feature = "driver-tls")]
+    #[cfg(feature = "tls")]
     pub(super) async fn secure(
         &mut self,
         tls: &super::tls::Handshaker,

@@ -9,7 +9,7 @@ use crate::config::ConfigError;
 use crate::driver::runtime::socket::is_exposed;
 use crate::internal::require;
 
-const SECRET_REMEDY: &str = if cfg!(feature = "driver-tls") {
+const SECRET_REMEDY: &str = if cfg!(feature = "tls") {
     "`with_secret_file` (--secret-file)"
 } else {
     "`with_secret_file` (--secret-file), which needs the feature `tls`"
@@ -27,7 +27,6 @@ pub(in crate::driver) fn check(options: &Options, address: SocketAddr) -> Result
 }
 
 /// As [`check`], for the port on which a service serves its clients.
-#[cfg(feature = "raft")]
 pub(in crate::driver) fn check_client_port(
     options: &Options,
     address: SocketAddr,
@@ -42,7 +41,7 @@ pub(in crate::driver) fn check_client_port(
 }
 
 fn is_protected(options: &Options, address: SocketAddr) -> bool {
-    #[cfg(feature = "driver-tls")]
+    #[cfg(feature = "tls")]
     if options.tls.is_some() {
         return true;
     }

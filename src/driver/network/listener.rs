@@ -19,7 +19,7 @@ use super::peers::Peers;
 use super::routes::Visit;
 use super::slots::Slots;
 use super::stream::{Stream, is_timeout};
-#[cfg(feature = "driver-tls")]
+#[cfg(feature = "tls")]
 use super::tls::Opening;
 use super::undeliverable::{OnUndeliverable, Undeliverable};
 use crate::driver::runtime::duplex::Duplex;
@@ -178,7 +178,7 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
             return CloseReason::Closed;
         };
         let mut incoming = Incoming::new(id, self.expected, identity, runtime.now());
-        #[cfg(feature = "driver-tls")]
+        #[cfg(feature = "tls")]
         if let Err(reason) = self.secure(other, &mut stream, &mut incoming).await {
             return reason;
         }
@@ -230,7 +230,7 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
     }
 
     /// Runs the TLS handshake, if this node has TLS.
-    #[cfg(feature = "driver-tls")]
+    #[cfg(feature = "tls")]
     async fn secure(
         &self,
         other: Option<SocketAddr>,
@@ -254,7 +254,7 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
     }
 
     /// Reports a sender that differs from the node which the link or the certificate has authenticated.
-    #[cfg_attr(not(feature = "driver-tls"), allow(unused_variables, reason = "only TLS names the address"))]
+    #[cfg_attr(not(feature = "tls"), allow(unused_variables, reason = "only TLS names the address"))]
     fn report_sender(&self, other: Option<SocketAddr>, incoming: &Incoming<M>, found: NodeId) {
         if let Some(verified) = incoming.verified.filter(|node| *node != found) {
             let text = format!(
@@ -263,7 +263,7 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
             );
             self.on_link_error.report(LinkError::new(LinkErrorKind::WrongSender, None, text));
         }
-        #[cfg(feature = "driver-tls")]
+        #[cfg(feature = "tls")]
         if let (Some(tls), Some(certified)) =
             (&self.peers.tls, incoming.certified.filter(|node| *node != found))
         {
@@ -274,7 +274,7 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
     /// Reports an error of a connection, if TLS is the cause.
     fn on_broken(&self, other: Option<SocketAddr>, error: &io::Error) -> CloseReason {
         event!(debug, "connection from {other:?} broke: {error}");
-        #[cfg(feature = "driver-tls")]
+        #[cfg(feature = "tls")]
         if let Some(tls) = &self.peers.tls {
             tls.report_failure(error, None, other);
         }

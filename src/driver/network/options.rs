@@ -55,7 +55,7 @@ pub struct Options {
     pub resolver: Resolver,
     /// The secret or the certificates for mutual TLS. With `None`, the default, the node refuses to listen beyond
     /// loopback, unless it is [`insecure`](Self::insecure).
-    #[cfg(feature = "driver-tls")]
+    #[cfg(feature = "tls")]
     pub tls: Option<super::tls::Tls>,
     /// Lets the node listen beyond loopback without TLS. Any host that reaches the listener can then act as a
     /// member, so something else must protect it, such as a service mesh or a VPN. `false` by default.
@@ -87,7 +87,7 @@ impl Options {
             on_undeliverable: OnUndeliverable::default(),
             on_link_error: OnLinkError::default(),
             resolver: Resolver::default(),
-            #[cfg(feature = "driver-tls")]
+            #[cfg(feature = "tls")]
             tls: None,
             insecure: false,
             link: None,
@@ -161,14 +161,13 @@ impl Options {
     }
 
     /// A copy without the listener, the link and the peers, for a further port of the same node.
-    #[cfg(feature = "raft")]
     pub(in crate::driver) fn without_links(&self) -> Self {
         Self {
             limits: self.limits.clone(),
             runtime: self.runtime.clone(),
             on_link_error: self.on_link_error.clone(),
             resolver: self.resolver.clone(),
-            #[cfg(feature = "driver-tls")]
+            #[cfg(feature = "tls")]
             tls: self.tls.clone(),
             insecure: self.insecure,
             ..Self::new(self.identity)
@@ -184,7 +183,7 @@ impl Options {
     /// The fingerprints of the authorities that the node derives from its secret. Empty without a secret.
     #[cfg(any(feature = "commit", feature = "crdt", feature = "leaderless"))]
     pub(in crate::driver) fn fingerprints(&self) -> Vec<String> {
-        #[cfg(feature = "driver-tls")]
+        #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
             return tls.fingerprints(self.identity.cluster);
         }

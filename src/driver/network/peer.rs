@@ -117,7 +117,6 @@ impl<M> Outbox<M> {
         self.queue.read(|queue| queue.unanswered_since.map_or(Duration::ZERO, |since| now.since(since)))
     }
 
-    #[cfg(feature = "raft")]
     pub(super) fn has_answered(&self) -> bool {
         self.queue.read(|queue| queue.has_answered)
     }
@@ -192,7 +191,7 @@ pub(super) struct Writer<M> {
     pub(super) dialect: Dialect<M>,
     pub(super) on_link_error: OnLinkError,
     pub(super) on_undeliverable: OnUndeliverable,
-    #[cfg(feature = "driver-tls")]
+    #[cfg(feature = "tls")]
     pub(super) tls: Option<super::tls::Handshaker>,
 }
 
@@ -273,7 +272,7 @@ impl<M: Serialize + Send + 'static> Writer<M> {
         let other = duplex.remote;
         if let Err(error) = self.write_until_closed(duplex).await {
             event!(info, "connection to {other:?} lost: {error}");
-            #[cfg(feature = "driver-tls")]
+            #[cfg(feature = "tls")]
             if let Some(tls) = self.tls.as_ref().filter(|_| !self.outbox.is_stopped()) {
                 tls.report_failure(&error, Some(self.address.receiver), other);
             }
@@ -293,7 +292,7 @@ impl<M: Serialize + Send + 'static> Writer<M> {
     /// Writes queued messages and keep-alives until the task must end. Fails if the connection breaks.
     async fn write_until_closed(&self, duplex: Duplex) -> io::Result<()> {
         let mut connection = Connection::new(&self.tasks.runtime, duplex.wire, self.limits.keep_alive)?;
-        #[cfg(feature = "driver-tls")]
+        #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
             connection.secure(tls, self.address.receiver).await?;
         }
@@ -486,7 +485,7 @@ mod tests {
             limits: Limits::default(),
             dialect: Dialect { capabilities: Capabilities::NONE, for_peer: |message, _| Some(message) },
             on_link_error: OnLinkError::default(),
-            #[cfg(feature = "driver-tls")]
+            #[cfg(feature = "tls")]
             tls: None,
             on_undeliverable: OnUndeliverable::default(),
             counters: Arc::new(Counters::new(identity)),

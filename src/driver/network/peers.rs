@@ -79,12 +79,10 @@ pub(in crate::driver) trait Directory: Send + Sync {
     fn lacks(&self, peer: NodeId) -> bool;
 
     /// The latest [announcement](Options::announce) of a peer, or that of this node.
-    #[cfg(feature = "raft")]
     fn announcement(&self, node: NodeId) -> Option<String>;
 
     /// Sets the two addresses that a Raft member can have: the one in our configuration, and the one in the
     /// replicated log.
-    #[cfg(feature = "raft")]
     fn assign(
         &self,
         peer: NodeId,
@@ -94,17 +92,14 @@ pub(in crate::driver) trait Directory: Send + Sync {
 
     /// The address to which we send messages for `peer`, provided that the peer has answered on the current
     /// connection to it.
-    #[cfg(feature = "raft")]
     fn answers_at(&self, peer: NodeId) -> Option<Endpoint>;
 
     /// How long `peer` has not answered, taking the worse of its normal and urgent connections. `None` if it
     /// has never answered at its current address.
-    #[cfg(feature = "raft")]
     fn unanswered_for(&self, peer: NodeId) -> Option<Duration>;
 
     /// Sets the rule for when to stop dialling a peer that does not answer. Without a rule, we keep dialling
     /// for ever.
-    #[cfg(feature = "raft")]
     fn set_dial_rule(&self, rule: DialRule);
 }
 
@@ -114,7 +109,7 @@ pub(in crate::driver) struct Peers<M> {
     /// This node's address, if it introduces itself.
     introduction: Option<Introduction>,
     dialing: Dialing,
-    #[cfg(feature = "driver-tls")]
+    #[cfg(feature = "tls")]
     pub(super) tls: Option<super::tls::Handshaker>,
     limits: Limits,
     counters: Arc<Counters>,
@@ -140,7 +135,7 @@ impl<M: Serialize + Send + 'static> Peers<M> {
             identity: options.identity,
             introduction: Introduction::new(options),
             dialing: Dialing::new(options),
-            #[cfg(feature = "driver-tls")]
+            #[cfg(feature = "tls")]
             tls: super::tls::Handshaker::new(options, &counters)?,
             limits: options.limits.clone(),
             counters,
@@ -200,7 +195,7 @@ impl<M: Serialize + Send + 'static> Peers<M> {
             dialect: Dialect { ..self.dialect },
             on_link_error: self.on_link_error.clone(),
             on_undeliverable: self.on_undeliverable.clone(),
-            #[cfg(feature = "driver-tls")]
+            #[cfg(feature = "tls")]
             tls: self.tls.clone(),
         };
         let name = if is_urgent { format!("{me}-urgent-{peer}") } else { format!("{me}-to-{peer}") };
@@ -296,7 +291,6 @@ impl<M: Serialize + Send + 'static> Directory for Peers<M> {
         !self.contains(peer) && lock(&self.link).is_some()
     }
 
-    #[cfg(feature = "raft")]
     fn announcement(&self, node: NodeId) -> Option<String> {
         if node == self.me() {
             return self.introduction.as_ref()?.announcement.clone();
@@ -304,7 +298,6 @@ impl<M: Serialize + Send + 'static> Directory for Peers<M> {
         self.outboxes.read().unwrap_or_else(PoisonError::into_inner).get(&node)?.announcement.clone()
     }
 
-    #[cfg(feature = "raft")]
     fn assign(
         &self,
         peer: NodeId,
@@ -314,14 +307,12 @@ impl<M: Serialize + Send + 'static> Directory for Peers<M> {
         self.change(peer, |routes, open| routes.assign(configured, logged, open))
     }
 
-    #[cfg(feature = "raft")]
     fn answers_at(&self, peer: NodeId) -> Option<Endpoint> {
         let outboxes = self.outboxes.read().unwrap_or_else(PoisonError::into_inner);
         let route = outboxes.get(&peer)?.preferred()?;
         route.others.is_answered().then(|| route.endpoint.clone())
     }
 
-    #[cfg(feature = "raft")]
     fn unanswered_for(&self, peer: NodeId) -> Option<Duration> {
         let now = self.tasks.runtime.now();
         let outboxes = self.outboxes.read().unwrap_or_else(PoisonError::into_inner);
@@ -331,7 +322,6 @@ impl<M: Serialize + Send + 'static> Directory for Peers<M> {
         others.has_answered().then(|| others.unanswered_for(now).max(urgent.unanswered_for(now)))
     }
 
-    #[cfg(feature = "raft")]
     fn set_dial_rule(&self, rule: DialRule) {
         *lock(&self.dial_rule) = Some(rule);
     }

@@ -120,7 +120,6 @@ impl<M> Routes<M> {
 
     /// Sets the two addresses that a Raft member can have: the one in our configuration, and the one in the
     /// replicated log.
-    #[cfg(feature = "raft")]
     pub(super) fn assign(
         &mut self,
         configured: Option<&Endpoint>,

@@ -6,7 +6,7 @@ use core::task::Context;
 use core::time::Duration;
 use std::io;
 
-#[cfg(feature = "driver-tls")]
+#[cfg(feature = "tls")]
 use super::tls::Session;
 use crate::driver::runtime::Runtime;
 use crate::driver::runtime::duplex::{Wire, or_would_block};
@@ -15,7 +15,7 @@ use crate::driver::runtime::duplex::{Wire, or_would_block};
 pub(super) struct Stream<'a> {
     wire: TimedWire<'a>,
     /// `None` for plain text.
-    #[cfg(feature = "driver-tls")]
+    #[cfg(feature = "tls")]
     pub(super) session: Option<Box<Session>>,
 }
 
@@ -24,7 +24,7 @@ impl<'a> Stream<'a> {
         wire.open(timeout)?;
         Ok(Self {
             wire: TimedWire { wire, runtime, timeout },
-            #[cfg(feature = "driver-tls")]
+            #[cfg(feature = "tls")]
             session: None,
         })
     }
@@ -33,7 +33,7 @@ impl<'a> Stream<'a> {
     /// only part of a TLS record has arrived. There is no plain text to return then, but the caller learns
     /// that the peer is alive, which matters on a slow link.
     pub(super) async fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        #[cfg(feature = "driver-tls")]
+        #[cfg(feature = "tls")]
         {
             let is_empty = self.session.as_ref().is_some_and(|session| !session.has_received());
             if is_empty && self.receive(buffer).await? == 0 {
@@ -48,14 +48,14 @@ impl<'a> Stream<'a> {
 
     /// Reads some cipher text from the connection into `buffer`, and feeds it to the TLS session. Returns the
     /// number of bytes read.
-    #[cfg(feature = "driver-tls")]
+    #[cfg(feature = "tls")]
     pub(super) async fn receive(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.wire.read(buffer).await?;
         self.decrypt(buffer.get(..read).unwrap_or_default())?;
         Ok(read)
     }
 
-    #[cfg(feature = "driver-tls")]
+    #[cfg(feature = "tls")]
     fn decrypt(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.session.as_mut().map_or(Ok(()), |session| session.decrypt(bytes))
     }
@@ -81,7 +81,7 @@ impl<'a> Stream<'a> {
     ) -> io::Result<usize> {
         let mut buffer = [0; 1024];
         let read = read(&mut *self.wire.wire, &mut buffer)?;
-        #[cfg(feature = "driver-tls")]
+        #[cfg(feature = "tls")]
         {
             self.decrypt(buffer.get(..read).unwrap_or_default())?;
             while self.session.as_mut().is_some_and(|session| session.read(&mut buffer).is_ok()) {}
@@ -93,7 +93,7 @@ impl<'a> Stream<'a> {
     /// once everything is written. Keep calling it until then, even if `bytes` is empty, because TLS may
     /// still have cipher text buffered.
     pub(super) async fn write(&mut self, bytes: &mut &[u8]) -> io::Result<bool> {
-        #[cfg(feature = "driver-tls")]
+        #[cfg(feature = "tls")]
         if let Some(session) = &mut self.session {
             let written = self.wire.write(session.encrypt(bytes)?).await?;
             return Ok(session.sent(written) && bytes.is_empty());
@@ -105,38 +105,35 @@ impl<'a> Stream<'a> {
 }
 
 /// The two directions of a client's connection, which run in different tasks.
-#[cfg(feature = "raft")]
 impl Stream<'_> {
     /// Returns a second handle to the connection. From now on, only that one may write, and only this one may read.
     pub(super) fn split(&mut self) -> io::Result<StreamHalf> {
         Ok(StreamHalf {
             wire: self.wire.wire.duplicate()?,
-            #[cfg(feature = "driver-tls")]
+            #[cfg(feature = "tls")]
             session: self.session.as_mut().map(|session| Box::new(session.split())),
         })
     }
 
     /// Later reads return the raw bytes, which works even after TLS has failed.
     pub(super) fn stop_decrypting(&mut self) {
-        #[cfg(feature = "driver-tls")]
+        #[cfg(feature = "tls")]
         drop(self.session.take());
     }
 }
 
 /// The result of [`Stream::split`].
-#[cfg(feature = "raft")]
 pub(super) struct StreamHalf {
     wire: Box<dyn Wire>,
-    #[cfg(feature = "driver-tls")]
+    #[cfg(feature = "tls")]
     session: Option<Box<Session>>,
 }
 
-#[cfg(feature = "raft")]
 impl StreamHalf {
     pub(super) fn open(self, runtime: &Runtime, timeout: Duration) -> io::Result<Stream<'_>> {
         Ok(Stream {
             wire: Stream::new(runtime, self.wire, timeout)?.wire,
-            #[cfg(feature = "driver-tls")]
+            #[cfg(feature = "tls")]
             session: self.session,
         })
     }

@@ -14,7 +14,6 @@
 // | `handshake` | both sides of a handshake, and the reports of their failures |
 // | `session` | encrypts and decrypts the bytes of one connection |
 
-#[cfg(feature = "raft")]
 mod client_key;
 mod credentials;
 mod handshake;
@@ -39,7 +38,6 @@ use credentials::{Credentials, Files};
 use renewal::Renewal;
 use secret::Secrets;
 
-#[cfg(feature = "raft")]
 pub(in crate::driver) use client_key::ClientKey;
 pub(in crate::driver) use handshake::Handshaker;
 pub(super) use handshake::Opening;
@@ -184,19 +182,16 @@ impl Tls {
     }
 
     /// When the certificate chain in use expires, as the Unix time of its last valid second.
-    #[cfg(feature = "raft")]
     pub(in crate::driver) fn expiry(&self) -> Option<u64> {
         self.renewal()?.credentials().validity.map(|validity| validity.chain_end)
     }
 
     /// Whether the chain in use has expired.
-    #[cfg(feature = "raft")]
     pub(in crate::driver) fn has_expired(&self) -> bool {
         self.expiry().is_some_and(|end| end < credentials::wall_time().as_secs())
     }
 
     /// The error message if the last reload failed, in which case we are still using older certificates.
-    #[cfg(feature = "raft")]
     pub(in crate::driver) fn refusal(&self) -> Option<String> {
         lock(&self.refusal).as_ref().map(TlsError::to_string)
     }

@@ -44,7 +44,7 @@ impl<'a> FrameReader<'a> {
     }
 
     /// Passes on a byte that was read to see whether the connection begins with TLS.
-    #[cfg(feature = "driver-tls")]
+    #[cfg(feature = "tls")]
     pub(super) fn unread(&mut self, byte: u8) {
         self.decoder.push(&[byte]);
     }

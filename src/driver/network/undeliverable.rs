@@ -65,10 +65,7 @@ impl core::error::Error for Undeliverable {}
 #[derive(Clone)]
 pub struct OnUndeliverable {
     report: Arc<dyn Fn(Undeliverable) + Send + Sync + RefUnwindSafe>,
-    #[cfg_attr(
-        not(all(feature = "saga", feature = "raft")),
-        allow(dead_code, reason = "only sagas set a prefix")
-    )]
+    #[cfg_attr(not(feature = "saga"), allow(dead_code, reason = "only sagas set a prefix"))]
     is_default: bool,
 }
 
@@ -90,7 +87,7 @@ impl OnUndeliverable {
     }
 
     /// Makes the default print `prefix` before each text. A function of the application is kept.
-    #[cfg(all(feature = "saga", feature = "raft"))]
+    #[cfg(feature = "saga")]
     pub(in crate::driver) fn prefix_default(&mut self, prefix: &str) {
         if self.is_default {
             *self = Self::printing(prefix.to_owned());

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use super::{Moment, Rng, choose};
 use crate::config::ConfigError;
 use crate::driver::runtime::{lock, timing_out};
-#[cfg(feature = "driver-tower")]
+#[cfg(feature = "tower")]
 use crate::internal::routing::BalancerId;
 use crate::internal::routing::outcome_of_timeout;
 use crate::routing::balancer::{Balancer, Config, EndpointStatus, Outcome, Refusal, Token};
@@ -101,7 +101,7 @@ impl<T> SharedBalancer<T> {
     ///
     /// # Panics
     /// Outside a tokio runtime with timers.
-    #[cfg(feature = "driver-tokio")]
+    #[cfg(feature = "tokio")]
     pub async fn run_checks<F>(
         &self,
         interval: core::time::Duration,
@@ -135,12 +135,12 @@ impl<T> SharedBalancer<T> {
 
     /// An id based on the balancer's address, which is unique among the balancers that are alive at the same
     /// time.
-    #[cfg(feature = "driver-tower")]
+    #[cfg(feature = "tower")]
     pub(super) fn id(&self) -> BalancerId {
         BalancerId(Arc::as_ptr(&self.0).addr())
     }
 
-    #[cfg(feature = "driver-tower")]
+    #[cfg(feature = "tower")]
     pub(super) fn inspect<R>(&self, read: impl FnOnce(&Balancer) -> R) -> R {
         read(&lock(&self.0.state).balancer)
     }

@@ -198,7 +198,7 @@ impl Dispatcher {
             responder.result = handler.run(request.get(start..).unwrap_or_default(), incoming).await;
         });
         match (&shared.tasks.runtime, may_block) {
-            #[cfg(feature = "driver-tokio")]
+            #[cfg(feature = "tokio")]
             (tokio @ Runtime::Tokio(_), false) => drop(tokio.spawn_abortable(task)),
             (Runtime::Threads, false) | (_, true) => self.pool.run(|| block_on(task)),
         }

@@ -15,7 +15,7 @@ static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 const HEAD_START: Duration = Duration::from_secs(30 * 24 * 3600);
 /// The longest real time for which [`Runtime::hold_clock`] stops virtual time. Without a limit, a hung disk
 /// would freeze the clock for ever.
-#[cfg(feature = "driver-tokio")]
+#[cfg(feature = "tokio")]
 const HOLD_MAX: Duration = Duration::from_secs(10);
 
 impl Runtime {
@@ -49,7 +49,7 @@ impl Runtime {
     /// that every timeout would expire during a single disk write.
     pub(crate) fn hold_clock(&self) -> ClockHold {
         match self {
-            #[cfg(feature = "driver-tokio")]
+            #[cfg(feature = "tokio")]
             Self::Tokio(handle) if self.virtual_instant().is_some() => {
                 let (hold, released) = std::sync::mpsc::channel();
                 // tokio does not advance its clock while a blocking task runs.
@@ -74,7 +74,7 @@ impl Runtime {
         if_simulated!(|_| false);
         match self {
             Self::Threads => false,
-            #[cfg(feature = "driver-tokio")]
+            #[cfg(feature = "tokio")]
             Self::Tokio(handle) => handle.runtime_flavor() == tokio::runtime::RuntimeFlavor::CurrentThread,
         }
     }
@@ -82,7 +82,7 @@ impl Runtime {
     /// Reads tokio's clock, if this is a runtime that can pause it. Otherwise `None`.
     fn tokio_instant(&self) -> Option<Instant> {
         match self {
-            #[cfg(feature = "driver-tokio")]
+            #[cfg(feature = "tokio")]
             Self::Tokio(handle) if self.can_be_paused() => {
                 // We may be called from the destructor of a thread-local, after tokio's own thread-locals are
                 // gone. `handle.enter()` would then panic.
@@ -116,9 +116,9 @@ fn instant() -> Instant {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Moment(AmbientInstant);
 
-#[cfg(feature = "driver-tokio")]
+#[cfg(feature = "tokio")]
 type AmbientInstant = tokio::time::Instant;
-#[cfg(not(feature = "driver-tokio"))]
+#[cfg(not(feature = "tokio"))]
 type AmbientInstant = Instant;
 
 impl Moment {

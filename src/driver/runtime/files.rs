@@ -161,14 +161,12 @@ pub(crate) fn exists(path: &Path) -> bool {
     path.symlink_metadata().is_ok()
 }
 
-#[cfg(feature = "raft")]
 pub(in crate::driver) fn is_directory(path: &Path) -> bool {
     if_simulated!(|process| simulated::Directory::open(process, path, Access::Read).is_ok());
     path.is_dir()
 }
 
 /// The modification time of a file, as Unix time. Always `None` in a simulation, which records no file times.
-#[cfg(feature = "raft")]
 pub(in crate::driver) fn modified(path: &Path) -> Option<core::time::Duration> {
     if_simulated!(|_process| None);
     path.metadata().ok()?.modified().ok()?.duration_since(std::time::UNIX_EPOCH).ok()

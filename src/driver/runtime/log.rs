@@ -19,7 +19,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 static STDERR: LogQueue = LogQueue::new(|line| drop(io::stderr().write_all(format!("{line}\n").as_bytes())));
 static STDOUT: LogQueue = LogQueue::new(|line| drop(writeln!(io::stdout(), "{line}")));
-#[cfg(feature = "driver-tracing")]
+#[cfg(feature = "tracing")]
 static TRACING: LogQueue = LogQueue::new(|line| tracing::warn!("{line}"));
 static DROPPED: AtomicU64 = AtomicU64::new(0);
 
@@ -89,7 +89,7 @@ impl LogQueue {
         }
         STDERR.flush();
         STDOUT.flush();
-        #[cfg(feature = "driver-tracing")]
+        #[cfg(feature = "tracing")]
         TRACING.flush();
     }
 
@@ -115,7 +115,7 @@ impl LogQueue {
         drop(backlog);
         if is_full {
             DROPPED.fetch_add(1, Ordering::Relaxed);
-            #[cfg(feature = "driver-metrics")]
+            #[cfg(feature = "metrics")]
             metrics::counter!("quorate_log_lines_dropped_total").increment(1);
         }
     }
@@ -171,7 +171,7 @@ pub(in crate::driver) fn warn(text: &str) {
 
 /// Calls `emit` on a background thread, with the caller's `tracing` subscriber and span. Most subscribers
 /// write to a pipe, which could otherwise block the caller.
-#[cfg(feature = "driver-tracing")]
+#[cfg(feature = "tracing")]
 pub(crate) fn trace_later(message: String, emit: fn(&str)) {
     if_simulated!(|_| emit(&message));
     let span = tracing::Span::current();

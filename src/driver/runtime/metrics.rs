@@ -41,23 +41,23 @@ macro_rules! counters {
         pub(in crate::driver) struct Counters {
             $(pub(in crate::driver) $name: Counter,)*
             batch_times: Mutex<BatchTimes>,
-            #[cfg(feature = "driver-metrics")]
+            #[cfg(feature = "metrics")]
             batch_seconds: metrics::Histogram,
         }
 
         impl Counters {
-            #[cfg_attr(not(feature = "driver-metrics"), allow(unused_variables, reason = "only labels need the identity"))]
+            #[cfg_attr(not(feature = "metrics"), allow(unused_variables, reason = "only labels need the identity"))]
             pub(in crate::driver) fn new(identity: Identity) -> Self {
-                #[cfg(feature = "driver-metrics")]
+                #[cfg(feature = "metrics")]
                 let labels = [("cluster", identity.cluster.0.to_string()), ("node", identity.node.0.to_string())];
                 Self {
                     $($name: Counter {
                         count: AtomicU64::new(0),
-                        #[cfg(feature = "driver-metrics")]
+                        #[cfg(feature = "metrics")]
                         exported: metrics::counter!(concat!("quorate_", stringify!($name), "_total"), &labels),
                     },)*
                     batch_times: Mutex::default(),
-                    #[cfg(feature = "driver-metrics")]
+                    #[cfg(feature = "metrics")]
                     batch_seconds: metrics::histogram!("quorate_batch_seconds", &labels),
                 }
             }
@@ -74,7 +74,7 @@ macro_rules! counters {
 impl Counters {
     /// Counts a batch whose write and sync took `time`.
     pub(in crate::driver) fn on_batch(&self, time: Duration) {
-        #[cfg(feature = "driver-metrics")]
+        #[cfg(feature = "metrics")]
         self.batch_seconds.record(time);
         self.batches.increment();
         let bucket = BUCKET_MICROS.partition_point(|bound| Duration::from_micros(*bound) < time);
@@ -96,7 +96,7 @@ pub(in crate::driver) struct BatchTimes {
 #[derive(Debug)]
 pub(in crate::driver) struct Counter {
     count: AtomicU64,
-    #[cfg(feature = "driver-metrics")]
+    #[cfg(feature = "metrics")]
     exported: metrics::Counter,
 }
 
@@ -104,7 +104,7 @@ impl Counter {
     pub(in crate::driver) fn add(&self, count: usize) {
         let count = u64::try_from(count).unwrap_or(u64::MAX);
         self.count.fetch_add(count, Ordering::Relaxed);
-        #[cfg(feature = "driver-metrics")]
+        #[cfg(feature = "metrics")]
         self.exported.increment(count);
     }
 

@@ -17,7 +17,7 @@ impl Runtime {
     pub(crate) fn is_blocked(&self, _awaited: impl Future) -> bool {
         if_simulated!(|_| false);
         match self {
-            #[cfg(feature = "driver-tokio")]
+            #[cfg(feature = "tokio")]
             Self::Tokio(handle) if handle.metrics().num_workers() == 1 => {
                 let probe = async { drop(handle.spawn(async {}).await) };
                 block_for(PROBE_TIMEOUT, either(async { drop(_awaited.await) }, probe)).is_none()

@@ -31,7 +31,6 @@ mod world;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub(in crate::driver) use self::dice::Dice;
-#[cfg(feature = "raft")]
 pub(in crate::driver) use self::disk::tree;
 pub(in crate::driver) use self::disk::{Directory, File};
 pub use self::fault::{Fault, HostId};

@@ -1,6 +1,6 @@
 //! TCP sockets and host names, on threads or on tokio.
 
-#[cfg(feature = "driver-tokio")]
+#[cfg(feature = "tokio")]
 use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
@@ -10,7 +10,7 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
-#[cfg(feature = "driver-tokio")]
+#[cfg(feature = "tokio")]
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::Runtime;
@@ -77,7 +77,7 @@ pub(crate) fn open_files_limit() -> Option<u64> {
 /// A socket that accepts connections.
 pub(in crate::driver) enum Acceptor {
     Threads(TcpListener, Doorbell),
-    #[cfg(feature = "driver-tokio")]
+    #[cfg(feature = "tokio")]
     Tokio(tokio::net::TcpListener),
     #[cfg(feature = "testing")]
     Simulated(super::simulated::Listener),
@@ -104,7 +104,7 @@ impl Acceptor {
                 let (doorbell, ring) = Doorbell::new()?;
                 Ok((Self::Threads(listener, doorbell), ring))
             }
-            #[cfg(feature = "driver-tokio")]
+            #[cfg(feature = "tokio")]
             Runtime::Tokio(handle) => {
                 let _entered = handle.enter();
                 Ok((Self::Tokio(listener.try_into()?), Arc::new(|| ())))
@@ -128,7 +128,7 @@ impl Acceptor {
                 stream.set_nonblocking(false)?;
                 Ok(Socket::new(&Runtime::Threads, stream).into_duplex())
             }
-            #[cfg(feature = "driver-tokio")]
+            #[cfg(feature = "tokio")]
             Self::Tokio(listener) => {
                 Ok(Socket::new(&Runtime::current_tokio(), listener.accept().await?.0.into_std()?)
                     .into_duplex())
@@ -175,7 +175,7 @@ pub(in crate::driver) struct Socket {
     stream: Arc<TcpStream>,
     is_blocking: bool,
     /// The same socket, once it is registered with tokio.
-    #[cfg(feature = "driver-tokio")]
+    #[cfg(feature = "tokio")]
     registered: Option<tokio::net::TcpStream>,
 }
 
@@ -192,7 +192,7 @@ impl Socket {
             .ok_or(io::ErrorKind::TimedOut)?);
         let stream = match runtime {
             Runtime::Threads => TcpStream::connect_timeout(&to, timeout)?,
-            #[cfg(feature = "driver-tokio")]
+            #[cfg(feature = "tokio")]
             Runtime::Tokio(_) => {
                 tokio::time::timeout(timeout, tokio::net::TcpStream::connect(to)).await??.into_std()?
             }
@@ -204,7 +204,7 @@ impl Socket {
         Self {
             stream: Arc::new(stream),
             is_blocking: matches!(runtime, Runtime::Threads),
-            #[cfg(feature = "driver-tokio")]
+            #[cfg(feature = "tokio")]
             registered: None,
         }
     }
@@ -221,11 +221,11 @@ impl Socket {
     }
 }
 
-#[cfg_attr(not(feature = "driver-tokio"), allow(unused_variables, reason = "only tokio wakes a task"))]
+#[cfg_attr(not(feature = "tokio"), allow(unused_variables, reason = "only tokio wakes a task"))]
 impl Wire for Socket {
     fn open(&mut self, timeout: Duration) -> io::Result<()> {
         self.stream.set_nodelay(true)?;
-        #[cfg(feature = "driver-tokio")]
+        #[cfg(feature = "tokio")]
         if !self.is_blocking {
             self.registered = Some(self.stream.try_clone()?.try_into()?);
             return Ok(());
@@ -238,13 +238,13 @@ impl Wire for Socket {
         Ok(Box::new(Self {
             stream: Arc::clone(&self.stream),
             is_blocking: self.is_blocking,
-            #[cfg(feature = "driver-tokio")]
+            #[cfg(feature = "tokio")]
             registered: None,
         }))
     }
 
     fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
-        #[cfg(feature = "driver-tokio")]
+        #[cfg(feature = "tokio")]
         if let Some(stream) = &mut self.registered {
             let mut buffer = ReadBuf::new(buffer);
             return Pin::new(stream).poll_read(cx, &mut buffer).map_ok(|()| buffer.filled().len());
@@ -253,7 +253,7 @@ impl Wire for Socket {
     }
 
     fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        #[cfg(feature = "driver-tokio")]
+        #[cfg(feature = "tokio")]
         if let Some(stream) = &mut self.registered {
             return Pin::new(stream).poll_write(cx, bytes);
         }

@@ -64,14 +64,14 @@ type CountItems = Arc<dyn Fn(&dyn Any) -> usize + Send + Sync>;
 type PlanParts<'a> = (&'a str, Version, Option<Duration>, Vec<PlanStep>);
 
 pub(super) type Outcome = Result<Returned, Failure>;
-#[cfg(feature = "driver-tokio")]
+#[cfg(feature = "tokio")]
 type Task = core::pin::Pin<Box<dyn Future<Output = Outcome> + Send>>;
 
 /// A user's function with its types erased: a wrapper decodes its arguments and encodes its result.
 #[derive(Clone)]
 pub(super) enum Function {
     Blocking(Arc<dyn Fn(Invocation) -> Outcome + Send + Sync>),
-    #[cfg(feature = "driver-tokio")]
+    #[cfg(feature = "tokio")]
     Async(Arc<dyn Fn(Invocation) -> Task + Send + Sync>),
 }
 
@@ -106,7 +106,7 @@ impl<I: Value> Saga<I> {
     }
 
     /// Adds a compensatable step. `undo` receives the step's result, or `None` if its outcome is unknown.
-    #[cfg(feature = "driver-tokio")]
+    #[cfg(feature = "tokio")]
     #[must_use]
     pub fn step<T: Value, F, U>(
         self,
@@ -126,7 +126,7 @@ impl<I: Value> Saga<I> {
     }
 
     /// Adds a step that needs no compensation, such as a query. Behind the pivot it equals [`retriable`](Self::retriable).
-    #[cfg(feature = "driver-tokio")]
+    #[cfg(feature = "tokio")]
     #[must_use]
     pub fn step_without_undo<T: Value, F>(
         self,
@@ -140,7 +140,7 @@ impl<I: Value> Saga<I> {
     }
 
     /// Adds the step that decides the saga. If it is refused, the saga is compensated; once it is done, nothing is.
-    #[cfg(feature = "driver-tokio")]
+    #[cfg(feature = "tokio")]
     #[must_use]
     pub fn pivot<T: Value, F>(self, name: &str, run: impl Fn(Step<I>) -> F + Send + Sync + 'static) -> Self
     where
@@ -150,7 +150,7 @@ impl<I: Value> Saga<I> {
     }
 
     /// Adds a step behind the pivot. It is stuck if it is refused, or its attempts are used up.
-    #[cfg(feature = "driver-tokio")]
+    #[cfg(feature = "tokio")]
     #[must_use]
     pub fn retriable<T: Value, F>(
         self,
@@ -344,7 +344,7 @@ fn blocking<I: Value, T: Value>(
     }))
 }
 
-#[cfg(feature = "driver-tokio")]
+#[cfg(feature = "tokio")]
 fn asynchronous<I: Value, T: Value, F>(run: impl Fn(Step<I>) -> F + Send + Sync + 'static) -> Function
 where
     F: Future<Output = Result<T, Failure>> + Send + 'static,
@@ -405,7 +405,6 @@ pub(super) enum Format {
     /// We do not know the group's feature level yet: we have neither been leader nor seen level 1 activated.
     Unknown,
     /// The group is at level 0, so a member may run a release that reads only postcard.
-    #[cfg_attr(not(feature = "raft"), allow(dead_code, reason = "only a group has members"))]
     Postcard,
     Configured,
 }
@@ -450,7 +449,6 @@ impl Catalog {
         *lock(&self.format)
     }
 
-    #[cfg(feature = "raft")]
     pub(super) fn raise_format(&self, to: Format) {
         let mut format = lock(&self.format);
         *format = to.max(*format);

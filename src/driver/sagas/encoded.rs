@@ -7,19 +7,10 @@ use std::sync::Arc;
 
 use super::definition::{Catalog, Format};
 use super::{Error, Value};
-#[cfg(feature = "raft")]
 pub(super) use crate::internal::gateway::Fallback;
 use crate::internal::wire::encode_adaptive;
 use crate::saga::workflow::Command;
 use crate::wire::{EncodeError, Encoding};
-
-#[cfg(not(feature = "raft"))]
-#[allow(dead_code, reason = "only a group has levels")]
-pub(super) enum Fallback {
-    Same,
-    Other(Box<Command>),
-    Missing,
-}
 
 /// An encoded input, signal or result.
 pub(super) struct Encoded {

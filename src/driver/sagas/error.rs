@@ -25,7 +25,6 @@ pub enum Error {
         leader: Option<NodeId>,
     },
     /// Another replica has rejected this one, which takes no part. Most likely its store was lost and created again.
-    #[cfg(feature = "raft")]
     NotRegistered {
         /// The other replica.
         peer: NodeId,
@@ -86,7 +85,6 @@ impl Retryable for Error {
             Self::Unknown | Self::NeedsOperator(_) => true,
             // These errors also come from reading a value in a `Report`, whose saga has run.
             Self::NoResult { .. } | Self::WrongType { .. } | Self::Decode { .. } => true,
-            #[cfg(feature = "raft")]
             Self::NotRegistered { .. } => false,
             #[cfg(feature = "saga-json")]
             Self::Json { .. } => false,
@@ -121,7 +119,6 @@ impl fmt::Display for Error {
             Self::NeedsOperator(saga) => write!(f, "an operator is needed: {saga}"),
             Self::NotLeader { leader: Some(leader) } => write!(f, "this node does not lead: ask {leader}"),
             Self::NotLeader { leader: None } => f.write_str("no leader is known: try again later"),
-            #[cfg(feature = "raft")]
             Self::NotRegistered { peer, reason } => write!(
                 f,
                 "{peer} rejects this replica ({reason:?}): ask another node; a replica needs its first store and \

@@ -65,7 +65,6 @@ struct Tally {
 }
 
 pub(super) struct FirstError {
-    #[cfg_attr(not(feature = "raft"), allow(dead_code, reason = "only an event has a key"))]
     pub(super) key: String,
     pub(super) description: String,
 }

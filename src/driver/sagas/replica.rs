@@ -128,7 +128,7 @@ impl Setup {
         setup.options.on_undeliverable.prefix_default(&prefix);
         // If TLS was configured on this setup but not on `node`, keep it. Replacing the options must not
         // silently turn it off.
-        #[cfg(feature = "driver-tls")]
+        #[cfg(feature = "tls")]
         if setup.options.tls.is_none() {
             setup.options.tls = own.tls;
         }

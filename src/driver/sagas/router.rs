@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-#[cfg(feature = "raft")]
 use super::Event;
 use super::definition::Catalog;
 use super::workers::Workers;
@@ -16,7 +15,6 @@ use crate::driver::event_loop::node::Shared;
 use crate::driver::event_loop::stepper::NoticeHandler;
 use crate::driver::network::options::Options;
 use crate::driver::runtime::{Callers, catch_unwind, lock};
-#[cfg(feature = "raft")]
 use crate::driver::service::cluster::ClusterMonitor;
 use crate::id::RequestId;
 use crate::internal::saga::{ArchivePressure, archive_pressure};
@@ -34,7 +32,6 @@ pub(super) enum Expect {
     },
     List(Promise<Vec<Report>, Error>),
     /// Only a confirmation, which the engine gives as an empty list.
-    #[cfg(feature = "raft")]
     Nothing(Promise<(), Error>),
 }
 
@@ -91,7 +88,6 @@ impl Expect {
             }
             Self::Saga { promise, .. } => promise.complete(Err(error)),
             Self::List(promise) => promise.complete(Err(error)),
-            #[cfg(feature = "raft")]
             Self::Nothing(promise) => promise.complete(Err(error)),
         }
     }
@@ -160,15 +156,10 @@ pub(super) struct Router {
     archive_pressure: ArchivePressure,
     /// Whether the log of this replica says that new sagas are held. Followers know that too.
     holds_starts: bool,
-    #[cfg(feature = "raft")]
     pub(super) monitor: ClusterMonitor<Event>,
 }
 
 impl Router {
-    #[cfg_attr(
-        not(feature = "raft"),
-        allow(unused_variables, clippy::missing_const_for_fn, reason = "only the monitor needs options")
-    )]
     pub(super) fn new(requests: Arc<Requests>, workers: Arc<Workers>, options: &Options) -> Self {
         Self {
             requests,
@@ -176,7 +167,6 @@ impl Router {
             waiters: BTreeMap::new(),
             archive_pressure: ArchivePressure::Normal,
             holds_starts: false,
-            #[cfg(feature = "raft")]
             monitor: ClusterMonitor::alone(options),
         }
     }
@@ -198,7 +188,6 @@ impl Router {
                 Some(Expect::List(promise)) => {
                     promise.complete(Ok(sagas.into_iter().map(|saga| self.report(saga)).collect()));
                 }
-                #[cfg(feature = "raft")]
                 Some(Expect::Nothing(promise)) => promise.complete(Ok(())),
                 Some(Expect::Saga { .. }) | None => {}
             },
@@ -232,13 +221,10 @@ impl Router {
         let status = report.status();
         lock(&self.requests.statistics).count(status);
         if matches!(status, Status::Stuck | Status::Paused) {
-            #[cfg(feature = "raft")]
             self.monitor.report(Event::NeedsOperator {
                 key: report.key().to_owned(),
                 description: report.to_string(),
             });
-            #[cfg(not(feature = "raft"))]
-            event!(warn, "{report}");
         }
     }
 
@@ -259,15 +245,11 @@ impl Router {
         lock(&self.requests.statistics).measure(engine, self.holds_starts);
         let errors = lock(&self.workers.failures).measure(engine);
         for error in errors {
-            #[cfg(feature = "raft")]
             self.monitor.report(Event::StepFailed { key: error.key, description: error.description });
-            #[cfg(not(feature = "raft"))]
-            event!(warn, "a step has failed: {}", error.description);
         }
     }
 
     /// Warns when this replica first learns that new sagas are held.
-    #[cfg(feature = "raft")]
     pub(super) fn watch_hold(&mut self, holds_starts: bool) {
         let was_held = core::mem::replace(&mut self.holds_starts, holds_starts);
         if holds_starts && !was_held {
@@ -283,17 +265,11 @@ impl Router {
         let Some(engine) = engine.filter(|_| pressure > before) else { return };
         let bytes = engine.archive_bytes() as u64;
         let max_bytes = self.requests.catalog.config.max_archive_bytes as u64;
-        #[cfg(feature = "raft")]
         self.monitor.report(if pressure == ArchivePressure::Rejecting {
             Event::ArchiveFull { bytes, max_bytes }
         } else {
             Event::ArchiveNearlyFull { bytes, max_bytes }
         });
-        #[cfg(not(feature = "raft"))]
-        event!(
-            warn,
-            "the archive of sagas is {pressure:?}: {bytes} bytes, and max_archive_bytes is {max_bytes}"
-        );
     }
 
     fn report(&self, saga: Arc<Workflow>) -> Report {

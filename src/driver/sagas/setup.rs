@@ -18,16 +18,13 @@ use crate::driver::event_loop::health::NodeHealth;
 use crate::driver::event_loop::node::{Handle, launch};
 use crate::driver::network::options::Options;
 use crate::driver::runtime::random;
-#[cfg(feature = "raft")]
 use crate::driver::service::{Location, cluster::Watched};
 use crate::driver::store::wal_store::WalStore;
 use crate::driver::store::{Store, StoreError};
 use crate::durable::{Identity, Recover};
 use crate::id::{ClusterId, NodeId};
-#[cfg(feature = "raft")]
 use crate::internal::gateway::{self, Gateway, Submission};
 use crate::internal::saga::sagas_per_block;
-#[cfg(feature = "raft")]
 use crate::internal::versions::{ARCHIVE_LEVEL, CHILDREN_LEVEL};
 use crate::saga::workflow::{Config, Engine, Request};
 use crate::wire::Encoding;
@@ -96,26 +93,19 @@ pub struct Setup {
     /// As [`Member::max_level`](crate::on_raft::Member::max_level). At 0, a replicated store remains readable for releases without
     /// levels. Below 2, only its leader accepts requests, and no store, replicated or not, moves ended sagas to its archive.
     /// Below 3, no saga starts a [child](Saga::child).
-    #[cfg(feature = "raft")]
     pub max_level: u8,
     /// The timeouts and limits of Raft, once the setup is [replicated](Self::replicated).
-    #[cfg(feature = "raft")]
     pub raft: Option<crate::raft::Config>,
     /// How long a request to a replicated store waits for a leader, and then again for the reply of another node. The default is 5 s. It does not
     /// limit the wait for the end of a saga.
-    #[cfg(feature = "raft")]
     pub request_timeout: core::time::Duration,
     /// Whether a node that does not lead forwards its requests, which is the default. Otherwise they fail at once with
     /// [`Error::NotLeader`].
-    #[cfg(feature = "raft")]
     pub(super) forwards_requests: bool,
     /// Whether the leader [hands over](Self::replicated) when a step fails in several sagas, which is the default. Turn it off if all
     /// nodes share one route to your services, or if a long step must not be repeated. An operator can still move the leadership.
-    #[cfg(feature = "raft")]
     pub yields_leadership: bool,
-    #[cfg(feature = "raft")]
     pub(super) nodes: std::collections::BTreeMap<NodeId, Location>,
-    #[cfg(feature = "raft")]
     pub(super) is_joining: bool,
     pub(super) own: OwnAddress,
     definitions: Vec<Defined>,
@@ -135,19 +125,12 @@ impl Setup {
             config: Config::new(LOCAL.cluster, Vec::new(), random()),
             options: Options::new(LOCAL),
             encoding: Encoding::Adaptive,
-            #[cfg(feature = "raft")]
             max_level: u8::MAX,
-            #[cfg(feature = "raft")]
             raft: None,
-            #[cfg(feature = "raft")]
             request_timeout: core::time::Duration::from_secs(5),
-            #[cfg(feature = "raft")]
             forwards_requests: true,
-            #[cfg(feature = "raft")]
             yields_leadership: true,
-            #[cfg(feature = "raft")]
             nodes: std::collections::BTreeMap::new(),
-            #[cfg(feature = "raft")]
             is_joining: false,
             own: OwnAddress::new(None),
             definitions: Vec::new(),
@@ -158,7 +141,7 @@ impl Setup {
 
     /// With `false`, a node that does not lead fails each request with [`Error::NotLeader`], as it does below
     /// level 2. This is for tests.
-    #[cfg(all(feature = "check", feature = "raft"))]
+    #[cfg(feature = "check")]
     pub const fn set_forwards_requests(&mut self, value: bool) {
         self.forwards_requests = value;
     }
@@ -181,9 +164,7 @@ impl Setup {
 
     fn create_store(&self, directory: &Path) -> Result<(), StartError> {
         let identity = self.options.identity;
-        #[cfg_attr(not(feature = "raft"), allow(unused_variables, reason = "only a replica needs it"))]
         let config = self.catalog().map_err(StartError::Options)?.config;
-        #[cfg(feature = "raft")]
         if let Some(member) =
             self.replica(&config, self.options.limits.requests).map_err(StartError::Options)?
         {
@@ -230,7 +211,6 @@ impl Setup {
         // Running steps get four fifths of the stop timeout. The rest is for committing their results and
         // transferring the leadership.
         let drain_time = self.options.limits.stop_timeout / 5 * 4;
-        #[cfg(feature = "raft")]
         if let Some(member) = self.replica(&config, max_requests).map_err(StartError::Options)? {
             let (running, cluster) = self.launch_replica(directory, member, router, drain_time)?;
             return Ok(Node { cluster, running, requests, workers, drain_time }.into_handle());
@@ -244,11 +224,9 @@ impl Setup {
         let store = if_missing.open(|| Disk::open(directory, identity), create).map_err(StartError::Store)?;
         let engine = Engine::recover(Member { me: identity.node, config }, &store, 0)?;
         require_room(&engine, store.free_bytes()).map_err(StartError::Store)?;
-        #[cfg(feature = "raft")]
         let cluster = router.monitor.handle();
         let handle = launch(self.options, engine, store, router)?;
         let node = Node {
-            #[cfg(feature = "raft")]
             cluster: cluster.attach_alone(&handle),
             running: Running::Local(handle),
             requests,
@@ -266,11 +244,9 @@ impl Setup {
         crate::internal::saga::set_adaptive_values(&mut config);
         // A store without replicas has no feature level to negotiate. So apply `max_level` by turning the
         // archive off, which keeps the store readable for older releases.
-        #[cfg(feature = "raft")]
         if self.raft.is_none() && self.max_level < ARCHIVE_LEVEL {
             *sagas_per_block(&mut config) = 0;
         }
-        #[cfg(feature = "raft")]
         if let Some(parent) = definitions.iter().find(|defined| defined.children().next().is_some()) {
             crate::internal::require!(
                 self.raft.is_some() || self.max_level >= CHILDREN_LEVEL,
@@ -285,11 +261,8 @@ impl Setup {
             *per_block = crate::driver::runtime::size("sagas.sagas_per_block", *per_block, &[1, 2]);
         }
         config.validate()?;
-        #[cfg(feature = "raft")]
         let awaits_level =
             self.raft.is_some() && matches!(self.encoding, Encoding::Adaptive | Encoding::Checked);
-        #[cfg(not(feature = "raft"))]
-        let awaits_level = false;
         Ok(Catalog {
             format: Mutex::new(if awaits_level { Format::Unknown } else { Format::Configured }),
             config: Arc::new(config),
@@ -305,7 +278,6 @@ impl Setup {
     /// spare space among the input and up to `MAX_STEPS` results.
     fn name_bytes(&self) -> usize {
         let wanted = self.config.max_saga_bytes.min(NAME_BYTES);
-        #[cfg(feature = "raft")]
         if let Some(raft) = &self.raft {
             let spare = raft.max_command_bytes.saturating_sub(self.needed_command_bytes());
             return wanted.min(spare.saturating_add(NAME_BYTES) / (crate::saga::MAX_STEPS + 1));
@@ -331,21 +303,15 @@ fn require_room(engine: &Engine, free_bytes: Option<u64>) -> Result<(), StoreErr
 /// The handle of the running event loop, whose machine is either a plain engine or a replica's gateway.
 pub(super) enum Running {
     Local(Handle<Engine>),
-    #[cfg(feature = "raft")]
     Replicated(Handle<Watched<Gateway>>),
 }
 
 impl Running {
     /// Sends a caller's request to the event loop. Only a replica uses `awaits`, which says that the caller
     /// also waits for the saga to end, and `fallback`.
-    #[cfg_attr(
-        not(feature = "raft"),
-        allow(unused_variables, clippy::needless_pass_by_value, reason = "only a gateway needs them")
-    )]
     pub(super) fn submit(&self, request: Request, awaits: bool, fallback: Fallback) -> Result<(), Error> {
         match self {
             Self::Local(handle) => send(handle, request),
-            #[cfg(feature = "raft")]
             Self::Replicated(handle) => {
                 send(handle, gateway::Request::Submit(Submission { request, awaits, fallback }))
             }
@@ -357,7 +323,6 @@ impl Running {
     pub(super) fn stop(&self, drain: Request) -> Result<(), Error> {
         match self {
             Self::Local(handle) => send(handle, drain),
-            #[cfg(feature = "raft")]
             Self::Replicated(handle) => send(handle, gateway::Request::Stop(drain)),
         }
     }
@@ -365,7 +330,6 @@ impl Running {
     pub(super) fn drain(&self) -> &Arc<Drain> {
         match self {
             Self::Local(handle) => handle.drain(),
-            #[cfg(feature = "raft")]
             Self::Replicated(handle) => handle.drain(),
         }
     }
@@ -373,7 +337,6 @@ impl Running {
     pub(super) fn health(&self) -> NodeHealth {
         match self {
             Self::Local(handle) => handle.health(),
-            #[cfg(feature = "raft")]
             Self::Replicated(handle) => handle.health(),
         }
     }
@@ -381,7 +344,6 @@ impl Running {
     pub(super) async fn join(&self) -> Result<(), NodeError> {
         match self {
             Self::Local(handle) => handle.join_async().await,
-            #[cfg(feature = "raft")]
             Self::Replicated(handle) => handle.join_async().await,
         }
     }

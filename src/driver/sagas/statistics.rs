@@ -58,7 +58,6 @@ impl Sagas {
 
     /// The text for a `/metrics` route: the [health of the node](crate::driver::service::Health::to_prometheus), and the
     /// statistics of the [node](Self::statistics) and of its [steps](Self::step_statistics) as `quorate_sagas_*`.
-    #[cfg(feature = "raft")]
     #[must_use]
     pub fn to_prometheus(&self) -> String {
         let health = self.cluster().health();

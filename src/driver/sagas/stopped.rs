@@ -57,7 +57,6 @@ fn read_engine(mut config: Config, directory: &Path) -> Result<Engine, StartErro
     let config = Arc::new(config);
     // Detect the store of a replica by its first cell, which belongs to Raft and does not decode as an
     // engine's `Cell`. The engine's records must then be extracted from the Raft log.
-    #[cfg(feature = "raft")]
     if crate::durable::DurableState::cell(&store, crate::durable::IDENTITY).is_err() {
         drop(store);
         let replica = StoreReader::open(directory).map_err(StartError::Store)?;

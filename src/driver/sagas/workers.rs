@@ -24,7 +24,7 @@ pub(super) struct Workers {
     catalog: Arc<Catalog>,
     pub(super) runtime: Runtime,
     /// The runtime of asynchronous functions.
-    #[cfg(feature = "driver-tokio")]
+    #[cfg(feature = "tokio")]
     tokio: Option<Runtime>,
     /// One thread pool for each step. A hung function keeps its thread even after its timeout, so with a
     /// shared pool it could starve the other steps.
@@ -57,7 +57,7 @@ struct State {
 impl Workers {
     pub(super) fn start(catalog: Arc<Catalog>, runtime: &Runtime) -> Result<Arc<Self>, StartError> {
         let workers = Arc::new(Self {
-            #[cfg(feature = "driver-tokio")]
+            #[cfg(feature = "tokio")]
             tokio: tokio_for(&catalog, runtime).map_err(StartError::Options)?,
             pools: pools(&catalog, runtime),
             failures: Mutex::new(Failures::new(&catalog.config)),
@@ -133,7 +133,7 @@ impl Workers {
                 let outcome = catch_unwind(AssertUnwindSafe(|| function(invocation)));
                 turn.end(outcome.unwrap_or_else(panicked), &reads);
             }),
-            #[cfg(feature = "driver-tokio")]
+            #[cfg(feature = "tokio")]
             Some(Function::Async(function)) => self.spawn(&call, async move {
                 let Some(invocation) = turn.begin() else { return };
                 let reads = Arc::clone(&invocation.reads);
@@ -150,7 +150,7 @@ impl Workers {
         }
     }
 
-    #[cfg(feature = "driver-tokio")]
+    #[cfg(feature = "tokio")]
     fn spawn(&self, call: &Call, task: impl Future<Output = ()> + Send + 'static) {
         let Some(task) = self.tokio.as_ref().map(|tokio| tokio.spawn_abortable(task)) else {
             return;
@@ -339,7 +339,7 @@ fn panicked(panic: Box<dyn Any + Send>) -> Outcome {
 }
 
 /// The runtime for asynchronous steps, if there are any.
-#[cfg(feature = "driver-tokio")]
+#[cfg(feature = "tokio")]
 fn tokio_for(catalog: &Catalog, runtime: &Runtime) -> Result<Option<Runtime>, crate::config::ConfigError> {
     let mut steps = catalog.definitions.iter().flat_map(|defined| &defined.steps);
     let Some(step) = steps.find(|step| matches!(step.forward, Some(Function::Async(_)))) else {

@@ -21,7 +21,7 @@ use crate::config::ConfigError;
 use crate::driver::event_loop::error::StartError;
 use crate::driver::network::link_error::OnLinkError;
 use crate::driver::network::options::Options;
-#[cfg(feature = "driver-tls")]
+#[cfg(feature = "tls")]
 use crate::driver::network::tls::{ClientKey, TlsError};
 use crate::driver::runtime::random;
 use crate::durable::Identity;
@@ -41,7 +41,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15);
 /// # fn run<Counter: StateMachine<Command = u64, Response = u64, Query = (), Answer = u64>>()
 /// # -> Result<(), Box<dyn std::error::Error>> {
 /// let setup = ClientSetup::new(ClusterId(1), ["db1:7200", "db2:7200", "db3:7200"]);
-/// # #[cfg(feature = "driver-tls")]
+/// # #[cfg(feature = "tls")]
 /// let setup = setup.with_key_file("client.pem");
 /// let counter = setup.start::<Counter>()?;
 /// counter.write(5).wait()?;
@@ -50,7 +50,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15);
 pub struct ClientSetup {
     options: Options,
     addresses: Vec<String>,
-    #[cfg(feature = "driver-tls")]
+    #[cfg(feature = "tls")]
     key: Option<Result<ClientKey, TlsError>>,
 }
 
@@ -65,7 +65,7 @@ impl ClientSetup {
         Self {
             options: Options::new(Identity { cluster, node: CLIENT }),
             addresses: addresses.into_iter().map(|address| address.to_string()).collect(),
-            #[cfg(feature = "driver-tls")]
+            #[cfg(feature = "tls")]
             key: None,
         }
     }
@@ -77,7 +77,7 @@ impl ClientSetup {
     /// With an authority of your own, the PEM file has the client's certificate, its private key, and then the
     /// certificates of the authorities. The client's certificate needs the DNS name `client.cluster-ID.quorate.internal`.
     /// Give it only the extended key usage `clientAuth`.
-    #[cfg(feature = "driver-tls")]
+    #[cfg(feature = "tls")]
     #[must_use]
     pub fn with_key_file(mut self, path: impl AsRef<std::path::Path>) -> Self {
         self.key = Some(ClientKey::read(path.as_ref(), self.options.identity.cluster));
@@ -88,7 +88,7 @@ impl ClientSetup {
     ///
     /// # Panics
     /// Outside of a tokio runtime.
-    #[cfg(feature = "driver-tokio")]
+    #[cfg(feature = "tokio")]
     #[must_use]
     pub fn on_tokio(mut self) -> Self {
         self.options.runtime = crate::driver::runtime::Runtime::current_tokio();
@@ -123,7 +123,7 @@ impl ClientSetup {
         let caller =
             Caller::new(CallerConfig::new(endpoints.len()), random()).map_err(StartError::Options)?;
         let connector = Connector::new(self.options, endpoints, application);
-        #[cfg(feature = "driver-tls")]
+        #[cfg(feature = "tls")]
         let connector =
             connector.with_key(self.key.transpose().map_err(|error| invalid("key_file", error.to_string()))?);
         Ok(Runner::start(caller, connector)?)

@@ -75,7 +75,7 @@ struct State {
     view: Option<Mutex<View>>,
     changes: Mutex<Callers<Promise>>,
     runtime: Runtime,
-    #[cfg(feature = "driver-tls")]
+    #[cfg(feature = "tls")]
     tls: Option<crate::driver::network::tls::Tls>,
 }
 
@@ -89,7 +89,7 @@ impl<E> ClusterHandle<E> {
         let vitals = vitals.with_connections(|leader| peers.unanswered_for(leader));
         let mut health = Health::new(vitals, counters.snapshot());
         health.peers = if self.state.view.is_some() { answered_connections(&*peers) } else { peers.health() };
-        #[cfg(feature = "driver-tls")]
+        #[cfg(feature = "tls")]
         let health = health.with_tls(self.state.tls.as_ref());
         health.with_disk(&disk, None)
     }
@@ -214,7 +214,7 @@ impl<E: ClusterEvent> ClusterMonitor<E> {
             view: view.map(Mutex::new),
             changes: Mutex::new(Callers::new(CHANGES_MAX)),
             runtime: options.runtime.clone(),
-            #[cfg(feature = "driver-tls")]
+            #[cfg(feature = "tls")]
             tls: options.tls.clone(),
         });
         Self { state, events: Arc::new(Channel::new()) }

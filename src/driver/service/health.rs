@@ -93,7 +93,7 @@ impl Health {
     }
 
     /// Adds the state of the node's certificates.
-    #[cfg(feature = "driver-tls")]
+    #[cfg(feature = "tls")]
     pub(super) fn with_tls(self, tls: Option<&crate::driver::network::tls::Tls>) -> Self {
         let Some(tls) = tls else { return self };
         Self {

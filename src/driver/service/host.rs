@@ -90,7 +90,7 @@ const MAX_GRID: Duration = Duration::from_millis(10);
 /// # fn run<Counter: Served<Command = u64>>(is_first_start: bool) -> Result<(), Box<dyn std::error::Error>> {
 /// let nodes = [(NodeId(1), "db1:7100"), (NodeId(2), "db2:7100"), (NodeId(3), "db3:7100")];
 /// let setup = Setup::new(ClusterId(1), NodeId(2), nodes);
-/// # #[cfg(feature = "driver-tls")]
+/// # #[cfg(feature = "tls")]
 /// let setup = setup.with_secret_file("secret")?; // needed beyond loopback
 /// if is_first_start {
 ///     setup.create_host("data")?;

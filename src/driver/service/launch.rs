@@ -93,7 +93,7 @@ pub(super) struct Site {
     messages_out: usize,
     pub(super) runtime: Runtime,
     pub(super) port_options: Arc<Options>,
-    #[cfg(feature = "driver-tls")]
+    #[cfg(feature = "tls")]
     pub(super) tls: Option<crate::driver::network::tls::Tls>,
 }
 
@@ -107,7 +107,7 @@ impl Site {
             messages_out: options.limits.messages_out,
             runtime: options.runtime.clone(),
             port_options: port_options(options),
-            #[cfg(feature = "driver-tls")]
+            #[cfg(feature = "tls")]
             tls: options.tls.clone(),
         }
     }

@@ -139,7 +139,7 @@ impl Node {
             health.checkpoint_busy_for = workers.runner.checkpoint_busy_for();
             health.retained_directories = workers.runner.retained_directories();
         }
-        #[cfg(feature = "driver-tls")]
+        #[cfg(feature = "tls")]
         let health = health.with_tls(self.state.tls.as_ref());
         health.with_disk(&self.handle.shared.disk, self.state.group.get().copied())
     }

@@ -26,7 +26,7 @@ use crate::driver::network::endpoint::Endpoint;
 use crate::driver::network::exposure;
 use crate::driver::network::options::Options;
 use crate::driver::network::slots::Slots;
-#[cfg(feature = "driver-tls")]
+#[cfg(feature = "tls")]
 use crate::driver::network::tls::Handshaker;
 use crate::driver::runtime::duplex::Closer;
 use crate::driver::runtime::monitor::Monitor;
@@ -145,9 +145,9 @@ struct Port {
     slots: Slots,
     /// The connections that we have welcomed.
     clients: AtomicUsize,
-    #[cfg(feature = "driver-tls")]
+    #[cfg(feature = "tls")]
     tls: Option<Handshaker>,
-    #[cfg(feature = "driver-tls")]
+    #[cfg(feature = "tls")]
     admits_plain_text: bool,
     is_closed: Arc<Monitor<bool>>,
 }
@@ -159,7 +159,7 @@ impl Port {
         let options = &settings.options;
         let (bound, address) = bind(options, address)?;
         let (acceptor, interrupt) = Acceptor::new(&options.runtime, bound)?;
-        #[cfg(feature = "driver-tls")]
+        #[cfg(feature = "tls")]
         let tls = Handshaker::new(options, &node.handle.shared.counters).map_err(StartError::Options)?;
         let port = Arc::new(Self {
             node: Arc::downgrade(shared),
@@ -169,10 +169,10 @@ impl Port {
             slots: Slots::new(&options.limits),
             clients: AtomicUsize::new(0),
             // While a cluster switches to TLS, its members accept plain text. That must not open this port too.
-            #[cfg(feature = "driver-tls")]
+            #[cfg(feature = "tls")]
             admits_plain_text: tls.as_ref().is_none_or(Handshaker::admits_plain_text)
                 && (options.insecure || !socket::is_exposed(address)),
-            #[cfg(feature = "driver-tls")]
+            #[cfg(feature = "tls")]
             tls,
             is_closed: Arc::default(),
             settings,

@@ -107,7 +107,7 @@ pub(super) struct State {
     pub(super) health: Mutex<Vitals>,
     /// See [`Health::failed_requests`](super::Health::failed_requests).
     pub(super) failures: Mutex<BTreeMap<&'static str, u64>>,
-    #[cfg(feature = "driver-tls")]
+    #[cfg(feature = "tls")]
     pub(super) tls: Option<crate::driver::network::tls::Tls>,
     pub(super) runtime: Runtime,
     pub(super) feed: Arc<Feed>,
@@ -163,7 +163,7 @@ impl Router {
                 // Start the common counters at zero. A monitor misses the first increase of a counter that it
                 // has never seen at zero.
                 failures: Mutex::new([Cause::TimedOut, Cause::Full].map(|cause| (cause.name(), 0)).into()),
-                #[cfg(feature = "driver-tls")]
+                #[cfg(feature = "tls")]
                 tls: site.tls.clone(),
                 runtime: site.runtime.clone(),
                 feed: Arc::default(),

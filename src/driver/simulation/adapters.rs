@@ -23,9 +23,7 @@ macro_rules! daemon {
 }
 
 daemon!([M: Driven] Handle<M>, shutdown);
-#[cfg(feature = "raft")]
 daemon!([S: driver::service::Served] driver::service::Service<S>, shutdown_gracefully);
-#[cfg(feature = "raft")]
 daemon!([] driver::service::Host, shutdown);
 #[cfg(feature = "coordination")]
 daemon!([] driver::coordination::KeyspaceNode, shutdown);
@@ -47,7 +45,6 @@ daemon!([K: 'static, V: 'static] driver::leaderless::Leaderless<K, V>, shutdown)
 daemon!([] driver::rpc::Rpc, shutdown);
 
 /// Clusters with the limits that the seed draws. For other settings or adapters, write the program with [`nodes`](Self::nodes).
-#[cfg(feature = "raft")]
 impl super::Sim {
     /// A replicated service with the state machine `S`.
     #[must_use]
@@ -102,7 +99,6 @@ impl super::Sim {
 }
 
 /// Returns the service setup for this node, after creating its store if this is the first start.
-#[cfg(feature = "raft")]
 fn created(boot: &super::Boot) -> Result<driver::service::Setup, driver::event_loop::error::StartError> {
     let setup = boot.service_setup();
     if boot.is_first() {

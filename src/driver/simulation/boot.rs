@@ -13,12 +13,10 @@ use crate::id::{ClusterId, NodeId};
 const PORT: u16 = 7100;
 /// A randomised `request_timeout` is raised to at least this many network round trips, or to its default if
 /// that is shorter. Otherwise requests over high-latency links might always time out.
-#[cfg(feature = "raft")]
 const ROUND_TRIPS_OF_A_REQUEST: u32 = 12;
 /// The minimum number of entries per second that a randomised Raft replication window must carry. Even
 /// without client writes, three nodes append up to 18 a second, for log time, digests, acknowledgements and
 /// probes. With a smaller window, followers would fall behind however much we throttled the writes.
-#[cfg(feature = "raft")]
 const ENTRIES_A_SECOND_MIN: u128 = 20;
 
 pub(super) fn address(node: NodeId) -> String {
@@ -52,7 +50,6 @@ impl Boot {
     /// A copy of these arguments for a node of the restored cluster `cluster`. Each restore wraps the
     /// previous program and calls this again, so we keep the greatest id, which belongs to the latest
     /// restore.
-    #[cfg(feature = "raft")]
     pub(super) fn restored_as(&self, cluster: ClusterId) -> Self {
         Self { cluster: self.cluster.max(cluster), known: self.known.clone(), ..*self }
     }
@@ -131,7 +128,6 @@ impl Boot {
 
     /// Lets the seed shrink the messages, windows, caches and chunks of Raft. On [distant links](Sim::set_links), a window still carries
     /// 20 entries a second.
-    #[cfg(feature = "raft")]
     pub fn vary_raft(&self, raft: &mut crate::raft::Config) {
         vary!(
             self,
@@ -148,7 +144,6 @@ impl Boot {
 
     /// The minimum number of entries that Raft must be able to have in flight to a follower, to reach
     /// `ENTRIES_A_SECOND_MIN` at the current round-trip time.
-    #[cfg(feature = "raft")]
     fn least_window(&self) -> usize {
         let round_trip = self.sim.world().links().round_trip;
         let window = (round_trip.as_millis() * ENTRIES_A_SECOND_MIN).div_ceil(1000);
@@ -159,7 +154,6 @@ impl Boot {
     ///
     /// On [distant links](Sim::set_links), a drawn `max_append_entries`, `load_bytes` or `request_timeout` is raised if it is too small for
     /// them. A failure lists the value that was drawn.
-    #[cfg(feature = "raft")]
     #[must_use]
     pub fn service_setup(&self) -> crate::driver::service::Setup {
         let mut setup = crate::driver::service::Setup::new(self.cluster(), self.me(), self.members());

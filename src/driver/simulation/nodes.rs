@@ -75,13 +75,11 @@ impl<H: Daemon> SimNodes<H> {
         launched
     }
 
-    #[cfg(feature = "raft")]
     pub(super) fn program(&self) -> Program<H> {
         Arc::clone(&self.0.program)
     }
 
     /// The host of the first node, even if that node has been destroyed.
-    #[cfg(feature = "raft")]
     pub(super) fn first_host(&self) -> HostId {
         HostId { realm: self.0.realm, node: self.0.founders[0] }
     }

@@ -54,7 +54,6 @@ impl Label {
     ///
     /// A node must be able to start and vote on a full disk. In that case we only warn, and the next start
     /// tries again.
-    #[cfg(feature = "raft")]
     pub(in crate::driver) fn record(&self, text: &str) -> Result<Option<String>, StoreError> {
         if let Some(found) = self.read()? {
             return Ok(Some(found).filter(|found| found != text));
@@ -77,7 +76,6 @@ impl Label {
     }
 
     /// Deletes the label of data that no longer exists. If that fails, only a small file stays behind.
-    #[cfg(feature = "raft")]
     pub(in crate::driver) fn remove(&self) {
         let _ = self.directory.remove(&self.file);
     }

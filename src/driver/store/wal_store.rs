@@ -50,11 +50,9 @@
 mod catalog;
 mod confinement;
 mod frame;
-#[cfg(feature = "raft")]
 mod groups;
 mod head;
 mod index;
-#[cfg(feature = "raft")]
 mod inspection;
 mod installation;
 #[cfg(feature = "redb")]
@@ -94,15 +92,11 @@ use crate::driver::store::directory::create_directory;
 use crate::durable::{DurableState, Identity, OwnedState, Record, RecoverError};
 use crate::id::{CellId, GroupId, LogId};
 
-#[cfg(feature = "raft")]
 pub(in crate::driver) use self::groups::{GroupBatch, GroupState, GroupStore, Refusal};
-#[cfg(feature = "raft")]
 pub(in crate::driver) use self::inspection::Remains;
-#[cfg(feature = "raft")]
 pub use self::inspection::{DamagedPart, Flaw, Inspection, StoredReplica};
 pub use self::reader::StoreReader;
 pub(super) use self::view::GroupView;
-#[cfg(any(feature = "commit", feature = "crdt", feature = "leaderless", feature = "raft"))]
 pub(super) use self::volume::is_full;
 pub(in crate::driver) use self::volume::{is_out_of_descriptors, shortage_pauses};
 
@@ -121,7 +115,6 @@ const SNAPSHOT_LOGS: [LogId; 3] = [LogId(1), LogId(2), ARCHIVE];
 /// Because it only grows, its files are [`ARCHIVE_FILE_FACTOR`] times as large as the others.
 pub(in crate::driver) const ARCHIVE: LogId = LogId(255);
 const ARCHIVE_FILE_FACTOR: u64 = 16;
-#[cfg(feature = "raft")]
 const _: () = assert!(ARCHIVE.0 == crate::replicated::ARCHIVE.0, "the archive has files of its own");
 
 /// The default store on disk: an append-only, segmented write-ahead log.
@@ -359,7 +352,6 @@ impl<V, E> WalStore<V, E> {
     ///
     /// Opening does not verify the checksums of log 0 in older segments, so the caller must read all of log 0
     /// before it writes. The archive is not verified either: later reads and scrubs do that.
-    #[cfg(feature = "raft")]
     pub(in crate::driver) fn open_for_service(
         directory: &Path,
         identity: Identity,
@@ -372,7 +364,6 @@ impl<V, E> WalStore<V, E> {
 
     /// Deletes this store's files, and leaves any others in the directory. It is used to clean up a new store
     /// whose setup has failed. Fails if the store's path no longer leads to this store.
-    #[cfg(feature = "raft")]
     pub(in crate::driver) fn delete(mut self) -> Result<(), StoreError> {
         self.wal.check_claim()?;
         // Reset `names` first. Otherwise dropping the store would notice that its newest segment is missing

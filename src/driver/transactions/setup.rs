@@ -98,13 +98,10 @@ pub struct Setup<W> {
     /// Paxos Commit always prepare in parallel.
     pub parallel_prepares: bool,
     /// The timeouts and limits of Raft, if the setup is [replicated](Self::replicated).
-    #[cfg(feature = "raft")]
     pub raft: Option<crate::raft::Config>,
     /// As [`Member::max_level`](crate::on_raft::Member::max_level), if the setup is replicated. At 0 the replicas store no
     /// [receipts](super::BranchId::add_receipt), and so can return to a release without them.
-    #[cfg(feature = "raft")]
     pub max_level: u8,
-    #[cfg(feature = "raft")]
     pub(super) replication: Option<super::replicated::Replication>,
     pub(super) own: OwnAddress,
     pub(super) locals: Vec<(String, Box<dyn DynResource<W>>)>,
@@ -146,11 +143,8 @@ impl<W: Work> Setup<W> {
             max_calls: 32,
             scan_interval: Duration::from_secs(5),
             parallel_prepares: false,
-            #[cfg(feature = "raft")]
             raft: None,
-            #[cfg(feature = "raft")]
             max_level: u8::MAX,
-            #[cfg(feature = "raft")]
             replication: None,
             own: OwnAddress::new(None),
             unshared: None,
@@ -248,7 +242,6 @@ impl<W: Work> Setup<W> {
     /// # Errors
     /// The list of nodes is invalid, the directory is not empty, or the disk failed.
     pub fn create(&self, directory: impl AsRef<Path>) -> Result<(), StartError> {
-        #[cfg(feature = "raft")]
         if self.replication.is_some() {
             return self.create_replica(directory.as_ref());
         }
@@ -281,7 +274,6 @@ impl<W: Work> Setup<W> {
     }
 
     fn coordinate(self, directory: &Path, if_missing: IfMissing) -> Result<Transactions<W>, StartError> {
-        #[cfg(feature = "raft")]
         if let Some(replication) = &self.replication {
             return replication.opener()(self, directory);
         }
@@ -437,7 +429,6 @@ impl<W: Work> Setup<W> {
         self.own.validate()?;
         let (me, config) = (self.options.identity.node, self.complete_config(&[]));
         config.validate(me)?;
-        #[cfg(feature = "raft")]
         require!(
             !is_served || self.replication.is_none(),
             "nodes",

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use quorate::id::{NodeId, RequestId};
 use quorate::internal::gateway::{Failure, Fallback, Gateway, Message, Request, Timer, Verdict};
-use quorate::machine::Machine;
 use quorate::internal::hidden;
+use quorate::machine::Machine;
 use quorate::raft;
 use quorate::saga::workflow::{Command, Filter, Notice, Refusal, Remedy, Returned, Status};
 use quorate::saga::{SagaId, Version};

@@ -124,7 +124,6 @@ impl Scrubber {
     }
 
     /// Fails if `group` still needs a file that was lost at the last check.
-    #[cfg(feature = "raft")]
     pub(in crate::driver) fn close_group(
         &self,
         store: &dyn Scrubbed,

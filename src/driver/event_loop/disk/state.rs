@@ -93,7 +93,6 @@ impl DiskState {
     }
 
     /// The error of a damaged entry in one of `logs`.
-    #[cfg(feature = "raft")]
     pub(in crate::driver) fn error_in(&self, group: Option<GroupId>, logs: &[LogId]) -> Option<StoreError> {
         let findings = lock(&self.findings);
         let found = findings.iter().find(|(name, _)| name.group == group && logs.contains(&name.log));

@@ -14,7 +14,6 @@ use crate::config::ConfigError;
 use crate::driver::network::link_error::{LinkError, LinkErrorKind, OnLinkError};
 use crate::driver::network::options::Options;
 use crate::driver::network::stream::{Stream, is_timeout};
-#[cfg(feature = "raft")]
 use crate::driver::network::two_way::FrameReader;
 use crate::driver::runtime::metrics::Counters;
 use crate::driver::runtime::{Runtime, lock};
@@ -117,7 +116,6 @@ impl Handshaker {
     }
 
     /// As [`accept`](Self::accept), on the port for clients. Returns false if the connection begins in plain text.
-    #[cfg(feature = "raft")]
     pub(in crate::driver) async fn accept_client(&self, reader: &mut FrameReader<'_>) -> io::Result<bool> {
         let handshake = self.begin();
         let first = handshake.first_byte(&mut reader.stream).await?;
@@ -132,7 +130,6 @@ impl Handshaker {
         Err(io::Error::new(io::ErrorKind::InvalidData, problem))
     }
 
-    #[cfg(feature = "raft")]
     pub(in crate::driver) fn admits_plain_text(&self) -> bool {
         self.mode != TlsMode::Require
     }

@@ -17,7 +17,6 @@ pub(super) fn of_client(cluster: ClusterId) -> String {
     format!("client.cluster-{}{SUFFIX}", cluster.0)
 }
 
-#[cfg(feature = "raft")]
 pub(super) fn is_client(certificate: &CertificateDer<'_>, cluster: ClusterId) -> bool {
     let expected = of_client(cluster);
     webpki::EndEntityCert::try_from(certificate)

@@ -29,7 +29,6 @@ impl Session {
     }
 
     /// Returns the half that encrypts. This one continues to decrypt.
-    #[cfg(feature = "raft")]
     pub(in crate::driver) fn split(&mut self) -> Self {
         Self {
             tls: Arc::clone(&self.tls),

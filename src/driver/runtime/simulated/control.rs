@@ -134,7 +134,6 @@ fn simulated_files_behave_as_real_ones() {
 
 /// Makes one random call to the `tree` module, and describes the result. Files and directories never share a
 /// name here, because the simulator does not reject a path that leads through a file.
-#[cfg(feature = "raft")]
 fn call_of_tree(root: &Path, dice: &Dice, locks: &mut Vec<crate::driver::runtime::tree::Lock>) -> String {
     use crate::driver::runtime::tree;
 
@@ -169,7 +168,6 @@ fn call_of_tree(root: &Path, dice: &Dice, locks: &mut Vec<crate::driver::runtime
 }
 
 #[test]
-#[cfg(feature = "raft")]
 fn simulated_trees_behave_as_real_ones() {
     for seed in 0..SCRIPTS {
         let root = tempfile::tempdir().unwrap();

@@ -1,7 +1,6 @@
 //! The simulated disk of a host, and the directories and files that its process has open. Creating the
 //! directory of a store is immediately durable; other changes need an fsync.
 
-#[cfg(feature = "raft")]
 pub(in crate::driver) mod tree;
 
 use core::future::pending;

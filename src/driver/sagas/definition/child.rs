@@ -149,7 +149,7 @@ impl Function {
     fn address(&self) -> usize {
         match self {
             Self::Blocking(function) => Arc::as_ptr(function).addr(),
-            #[cfg(feature = "driver-tokio")]
+            #[cfg(feature = "tokio")]
             Self::Async(function) => Arc::as_ptr(function).addr(),
         }
     }

@@ -15,7 +15,7 @@ use crate::driver::network::endpoint::Endpoint;
 use crate::driver::network::link::AnyLink;
 use crate::driver::network::link_error::{LinkError, LinkErrorKind};
 use crate::driver::network::options::Options;
-#[cfg(feature = "driver-tls")]
+#[cfg(feature = "tls")]
 use crate::driver::network::tls::ClientKey;
 use crate::driver::network::two_way::{FrameReader, WriteHalf};
 use crate::driver::runtime::OnDrop;
@@ -43,7 +43,7 @@ pub(super) struct Connector {
     /// For each address, its dialer and the number of connections so far.
     nodes: Vec<(Endpoint, Arc<Dialer>, AtomicUsize)>,
     application: &'static str,
-    #[cfg(feature = "driver-tls")]
+    #[cfg(feature = "tls")]
     key: Option<ClientKey>,
 }
 
@@ -58,12 +58,12 @@ impl Connector {
             link: AnyLink::dialling_tcp(&options),
             options,
             application,
-            #[cfg(feature = "driver-tls")]
+            #[cfg(feature = "tls")]
             key: None,
         }
     }
 
-    #[cfg(feature = "driver-tls")]
+    #[cfg(feature = "tls")]
     pub(super) fn with_key(self, key: Option<ClientKey>) -> Self {
         Self { key, ..self }
     }
@@ -194,7 +194,7 @@ impl Connection {
     ) -> io::Result<ToClient> {
         let connector = &runner.connector;
         runner.report(self, |caller, now| caller.on_keep_alive(now));
-        #[cfg(feature = "driver-tls")]
+        #[cfg(feature = "tls")]
         if let Some(key) = &connector.key {
             key.connect(reader, &connector.options).await?;
             runner.report(self, |caller, now| caller.on_keep_alive(now));
@@ -277,7 +277,7 @@ fn message_for(request: Request<Encoded, Encoded>, timeout: Duration) -> Option<
 
 /// If an error of the greeting shows that the node will never accept us, says why.
 fn rejection_in(error: &io::Error) -> Option<String> {
-    #[cfg(feature = "driver-tls")]
+    #[cfg(feature = "tls")]
     if let Some(problem) = ClientKey::explain(error) {
         return Some(problem);
     }

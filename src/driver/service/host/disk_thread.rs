@@ -104,7 +104,7 @@ impl DiskThread {
 
     /// Runs until the host has stopped, and publishes the outcome.
     pub(super) fn run(mut self) {
-        #[cfg(feature = "driver-tracing")]
+        #[cfg(feature = "tracing")]
         let _span = tracing::info_span!("quorate", task = format!("{}-disk", self.core.site.me)).entered();
         let core = Arc::clone(&self.core);
         let mut queue = VecDeque::new();

@@ -64,7 +64,7 @@ impl Host {
     /// Adds the connections and the certificates of this host.
     pub(in crate::driver) fn with_network(&self, mut health: Health) -> Health {
         health.peers = answered_connections(&*self.0.core.network.peers);
-        #[cfg(feature = "driver-tls")]
+        #[cfg(feature = "tls")]
         let health = health.with_tls(self.0.core.site.tls.as_ref());
         health
     }

@@ -100,7 +100,7 @@ impl Port {
     async fn await_hello(&self, reader: &mut FrameReader<'_>) -> io::Result<Result<(), String>> {
         let runtime = &self.tasks.runtime;
         let began = runtime.now();
-        #[cfg(feature = "driver-tls")]
+        #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls
             && !tls.accept_client(reader).await?
             && !self.admits_plain_text

@@ -45,7 +45,6 @@ impl<V, E> RedbStore<V, E> {
     }
 }
 
-#[cfg(feature = "raft")]
 mod raft {
     use redb::{ReadableTable, WriteTransaction};
     use serde::de::DeserializeOwned;

@@ -1,6 +1,5 @@
 mod damage;
 mod disk;
-#[cfg(feature = "raft")]
 mod migration;
 mod power;
 mod starting;

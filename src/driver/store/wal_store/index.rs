@@ -189,7 +189,6 @@ impl Index {
     /// A cheap stand-in for this index that accepts and rejects the same changes, so that a batch can be
     /// validated without cloning the index. Each log is reduced to at most one extent, whose span is
     /// meaningless.
-    #[cfg(feature = "raft")]
     pub(super) fn outline(&self) -> Self {
         let outline = |log: &Log| {
             let whole = log.extents.back().map(|back| Extent { first: log.first, ..*back });
@@ -201,13 +200,11 @@ impl Index {
         }
     }
 
-    #[cfg(feature = "raft")]
     pub(super) fn live_bytes(&self) -> u64 {
         let entries = self.logs.keys().map(|log| self.log_bytes(*log));
         self.cells.values().map(|span| span.end - span.start).chain(entries).sum()
     }
 
-    #[cfg(feature = "raft")]
     pub(super) fn log_bytes(&self, log: LogId) -> u64 {
         let count = |log: &Log| log.extents.iter().map(|extent| log.live_bytes(extent)).sum();
         self.logs.get(&log).map_or(0, |log| *log.total.get_or_init(|| count(log)))

@@ -156,7 +156,6 @@ pub(super) fn discard(volume: &dyn Volume) -> io::Result<()> {
 }
 
 /// Deletes all files of a live store. If we crash midway, the remaining files cannot be opened as a store.
-#[cfg(feature = "raft")]
 pub(super) fn delete(volume: &dyn Volume) -> io::Result<()> {
     discard(volume)?;
     volume.remove(DATABASE)?;

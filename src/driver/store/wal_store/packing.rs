@@ -63,7 +63,6 @@ impl Wal {
 
     /// The number of dead bytes that we could free by relocating live entries, not counting the newest
     /// segment.
-    #[cfg(feature = "raft")]
     pub(super) fn garbage_bytes(&self) -> u64 {
         let older = self.sparse_files().into_iter().filter(|(file, _)| *file != self.segment.id);
         older.map(|(file, live)| self.length(file).saturating_sub(live)).sum()

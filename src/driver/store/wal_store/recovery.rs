@@ -32,11 +32,9 @@ pub(super) enum Mode {
     Write(Identity),
     /// Like `Write`, but does not verify the entries of log 0 and of the archive. They are verified when the
     /// caller reads them.
-    #[cfg_attr(not(feature = "raft"), allow(dead_code, reason = "for services"))]
     Replay(Identity),
     /// Like `Write`, for the store of a host. Does not verify the archives, or the entries that a snapshot
     /// covers. They are verified when the caller reads them.
-    #[cfg_attr(not(feature = "raft"), allow(dead_code, reason = "for hosts"))]
     Host(Identity),
 }
 
@@ -191,7 +189,6 @@ impl Wal {
                 // those to be intact. For any other machine, `first_uncovered` finds no snapshot and returns
                 // 0.
                 let from = match mode {
-                    #[cfg(feature = "raft")]
                     Mode::Write(_) | Mode::Replay(_) | Mode::Host(_) if name == RAFT_LOG => {
                         self.first_uncovered(group)
                     }

@@ -66,7 +66,6 @@ pub(super) struct Rollover {
 }
 
 impl Rollover {
-    #[cfg_attr(not(feature = "raft"), allow(dead_code, reason = "for services"))]
     pub(super) const fn after(cell: CellId) -> Self {
         Self { cell, is_due: false, last: None }
     }

@@ -1,6 +1,5 @@
 mod crashes;
 mod damage;
-#[cfg(feature = "raft")]
 mod groups;
 mod names;
 mod pages;

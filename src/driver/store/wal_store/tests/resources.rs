@@ -68,7 +68,6 @@ fn a_segment_is_postponed_without_a_descriptor() {
     assert_eq!(content(&open(&volume.after_kill()).unwrap()).unwrap().1.len(), 20);
 }
 
-#[cfg(feature = "raft")]
 #[test]
 fn a_restart_of_a_service_reads_each_byte_at_most_twice() {
     use crate::driver::service::Setup;
