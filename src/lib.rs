@@ -224,6 +224,7 @@
 // Labels each item with the features that it needs.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![forbid(unsafe_code)]
+#![warn(clippy::disallowed_methods, clippy::disallowed_types)]
 
 #[cfg(feature = "std")]
 extern crate alloc;

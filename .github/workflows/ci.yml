@@ -26,7 +26,7 @@ jobs:
           path: |
             ~/.cargo/registry
             target
-          key: gate-${{ runner.os }}-${{ hashFiles('Cargo.lock', 'examples/Cargo.lock', 'fuzz/Cargo.lock') }}
+          key: gate-${{ runner.os }}-${{ hashFiles('Cargo.lock', 'benches/Cargo.lock', 'fuzz/Cargo.lock') }}
           restore-keys: gate-${{ runner.os }}-
       # The cache may contain the report of an earlier commit. If the gate failed early, we would upload that one.
       - run: rm -f target/report.html

@@ -25,9 +25,9 @@ jobs:
           - cargo chaos
           - bash tests/loom/run
           - bash .ci/run combinations
-          - cargo test --manifest-path examples/Cargo.toml -p harness -p quorate-peers -p quorate-crdt-benches
+          - cargo test --manifest-path benches/Cargo.toml -p harness -p quorate-peers -p quorate-crdt-benches
           - cargo test-deep --bench steps
-          - cargo run --manifest-path examples/http_client/Cargo.toml -- chart.svg
+          - cargo run -p quorate-http-client -- chart.svg
           - cargo test-deep --tests -- --ignored
           - cargo run --release -p quorate-models --example crdt_histories -- 500000 7 $GITHUB_RUN_ID
     runs-on: ubuntu-latest
@@ -61,7 +61,7 @@ jobs:
       - run: PATH=$RUNNER_TEMP/bin:$PATH examples/keyspace/clients
       - run: >-
           QUORATE_SEED=$GITHUB_RUN_ID QUORATE_ETCD=$PWD/target/clients/etcd/bin/etcd
-          cargo test --locked --manifest-path examples/keyspace/Cargo.toml --target-dir target/packages -- --ignored --nocapture
+          cargo test --locked -p quorate-keyspace -- --ignored --nocapture
 
   # Fails if a family needs over 5 % more instructions than in the last release.
   instructions:
@@ -86,8 +86,9 @@ jobs:
           persist-credentials: false
       - run: rustup toolchain install stable --profile minimal && rustup default stable
       - run: cargo install --locked --debug cargo-hack
-      - run: cargo hack check --locked --manifest-path examples/Cargo.toml --workspace
-      - run: cargo hack check --locked --manifest-path examples/Cargo.toml --workspace --all-targets
+      - run: cargo hack check --locked --workspace
+      - run: cargo hack check --locked --workspace --all-targets
+      - run: cargo hack check --locked --manifest-path benches/Cargo.toml --workspace --all-targets
 
   # A sample of generated mutants, in shares.
   core-mutants:

@@ -2,8 +2,6 @@
 //! benchmarks by name.
 
 // This package's library is the core: see `Cargo.toml`.
-extern crate quorate_steps as quorate;
-
 #[cfg(feature = "events")]
 mod broker;
 mod commit;

@@ -56,7 +56,6 @@ pub fn manual_index(_input: proc_macro::TokenStream) -> proc_macro::TokenStream 
 }
 
 #[cfg(feature = "manual")]
-#[allow(clippy::disallowed_methods, reason = "cargo names the package in the environment")]
 fn read_manual() -> std::result::Result<manual::Manual, String> {
     let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default();
     manual::Manual::read(package.into())

@@ -14,7 +14,6 @@
 //!
 //! rustdoc also copies no files, so each picture is embedded in its page.
 //! A link to a missing page, section, picture or item is an error, so the build of the documentation also checks the manual.
-#![allow(clippy::disallowed_methods, reason = "it reads the pages at compile time")]
 
 use std::collections::BTreeMap;
 use std::fs;

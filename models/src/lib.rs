@@ -24,6 +24,7 @@
 //! | [`three_phase`] | three-phase commit: a counterexample, which must violate its property |
 //! | [`generated`] | generated runs with a reference, for the five headline families |
 //! | [`targets`] | the fuzz targets of all of them |
+#![warn(clippy::disallowed_methods, clippy::disallowed_types)]
 #[cfg(feature = "breaker")]
 pub mod breaker;
 #[cfg(any(feature = "choreography", feature = "saga"))]

@@ -1,4 +1,5 @@
 //! Tests of the model checker and of the protocols' models. They share one binary, so that the checker is linked once.
+#![warn(clippy::disallowed_methods, clippy::disallowed_types)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test may fail loudly")]
 
 mod actors;

@@ -20,11 +20,6 @@
 //!
 //! [`docs/operate/commands.md`]: ../quorate/manual/commands/index.html
 //! [`docs/operate/colocated.md`]: ../quorate/manual/colocated/index.html
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "an application around the machines: clocks, threads and sockets live here"
-)]
 
 mod acceptor;
 mod backup;

@@ -1,5 +1,4 @@
 //! The service that the tests operate: a set of numbers. A client sends a number to insert it, or an empty line to list the set.
-#![allow(clippy::disallowed_methods, reason = "a program with threads")]
 
 #[cfg(feature = "saga")]
 #[path = "operated/colocated.rs"]

@@ -18,6 +18,7 @@
 // Labels each item with the features that it needs.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![forbid(unsafe_code)]
+#![warn(clippy::disallowed_methods, clippy::disallowed_types)]
 
 extern crate alloc;
 // `#[derive(Permute)]` generates paths that start with `quorate::`. This alias makes them resolve inside this

@@ -1,9 +1,4 @@
 //! Log sinks that hang. They belong to the whole process, so this test has a binary of its own.
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "real threads and outputs are tested"
-)]
 
 use std::fmt::Debug;
 use std::sync::Mutex;

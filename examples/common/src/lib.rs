@@ -1,5 +1,4 @@
 //! Support for the examples, their demos and tests: processes, ports, random choices, stores of old releases, and TLS for clients.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "processes run in real time")]
 
 mod container;
 mod processes;

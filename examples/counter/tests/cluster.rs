@@ -1,5 +1,4 @@
 //! Three processes of the program, and the guide that shows it.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "processes run in real time")]
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -14,11 +14,6 @@
 //!
 //! [`event_loop`], [`network`], [`listener`], [`worker`] and [`store`] run any machine, and can be copied as
 //! they are. [`kv`], [`service`], [`protocol`] and [`clients`] are the application.
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "an event loop owns its clock, threads, sockets and files"
-)]
 
 pub mod clients;
 pub mod event_loop;

@@ -1,5 +1,4 @@
 //! The command line. `lib.rs` describes the parts of a node, and `node.rs` puts them together.
-#![allow(clippy::disallowed_methods, reason = "a program owns its threads, sockets and files")]
 
 mod cluster;
 mod node;

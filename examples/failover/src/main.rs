@@ -5,11 +5,6 @@
 //! | `candidate.rs` | a node of the keyspace that campaigns, and writes while it leads |
 //! | `storage.rs` | the resource: one durable value behind a fence |
 //! | `demo.rs` | starts the processes, and pauses the primary |
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "an application: clocks, threads and sockets live here"
-)]
 
 mod candidate;
 mod demo;

@@ -1,7 +1,7 @@
 //! Two HTTP clients, with and without a policy, each against its own copy of a server that degrades.
 //!
 //! ```sh
-//! cargo run --manifest-path examples/http_client/Cargo.toml -- chart.svg
+//! cargo run -p quorate-http-client -- chart.svg
 //! ```
 //!
 //! | phase | the server | the policy |

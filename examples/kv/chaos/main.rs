@@ -1,5 +1,4 @@
 //! `cargo chaos`: see `mod.rs`. It is a test target, so cargo builds the server for it, and the server needs no checker.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "processes run in real time")]
 
 #[path = "mod.rs"]
 mod chaos;

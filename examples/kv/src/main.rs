@@ -60,11 +60,6 @@
 //! The data of a node must fit into its memory. Values are strings, keys do not expire, and there is no `WATCH`. One password gives all
 //! rights, and wrong guesses are not slowed down, so choose a long random one. A client that reads no reply until it has written
 //! its pipeline needs that much room in `--max-backlog`.
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "an application around the machines: clocks, threads, locks and sockets live here"
-)]
 
 mod admin;
 mod args;

@@ -47,11 +47,6 @@
 //! An order that was answered with `ok` is durable. Each effect of a completed order happened once, and a compensated
 //! order leaves none. After the error `busy`, nothing was done. After `unknown` or a broken connection, repeat the
 //! request with the same token. Never create a process again after its directory was lost.
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "an application around the machines: clocks, threads, locks and sockets live here"
-)]
 
 mod args;
 mod audit;

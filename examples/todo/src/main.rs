@@ -12,11 +12,6 @@
 //! | `node.rs` | one process: commands come from stdin, and the list goes to stdout after each change |
 //! | `import.rs` | reads a directory whose store is a plain map |
 //! | `demo.rs` | starts three processes, cuts one off, and shows all lists |
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "an application around the machine: clocks, threads and sockets live here"
-)]
 
 mod demo;
 mod import;

@@ -1,7 +1,7 @@
 //! Transfers between two PostgreSQL databases with two-phase commit: [`quorate::driver::transactions`] and [`quorate_postgres`].
 //!
 //! ```sh
-//! cargo run --manifest-path examples/transfer/Cargo.toml -- demo
+//! cargo run -p quorate-transfer -- demo
 //! ```
 //!
 //! The README in this directory has the requirements and the limits.

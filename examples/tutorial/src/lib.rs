@@ -7,7 +7,6 @@
     clippy::must_use_candidate,
     reason = "the tutorial explains each item, and readers copy the code"
 )]
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "`wait_for` polls real nodes")]
 
 // Part: state machine
 use quorate::prelude::*;

@@ -1,9 +1,4 @@
 //! A replicated list of lines over UDP. See `README.md`.
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "an event loop owns its clock and socket"
-)]
 
 mod lines;
 mod serve;

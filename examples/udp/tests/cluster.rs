@@ -1,5 +1,4 @@
 //! Three processes on the loopback interface.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "the program runs on real sockets")]
 
 use std::net::UdpSocket;
 use std::process::{Child, Command, Stdio};

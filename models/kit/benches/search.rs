@@ -3,7 +3,6 @@
 //! Both explore Safra's termination detection (Dijkstra, EWD998) on a network that delivers every message, and must find the same
 //! number of states. They share the protocol, so the ratio compares only the checkers. The times are CPU times on Linux, and
 //! wall-clock times elsewhere.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a benchmark reads the clock")]
 
 use std::borrow::Cow;
 use std::time::Instant;

@@ -33,6 +33,7 @@
 //!
 //! [`docs/check/checking.md`]: ../quorate/manual/checking/index.html
 //! [`docs/check/fuzzing.md`]: ../quorate/manual/fuzzing/index.html
+#![warn(clippy::disallowed_methods, clippy::disallowed_types)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 pub mod actor;

@@ -1,6 +1,5 @@
 //! The commands, on real processes of `tests/operated.rs`.
 #![cfg(unix)]
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "processes run in real time")]
 
 mod cluster;
 #[cfg(feature = "saga")]

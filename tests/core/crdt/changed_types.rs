@@ -1,5 +1,4 @@
 //! After a change of a type, a value reads as it was written, or the field is named in an error.
-#![allow(clippy::disallowed_types, reason = "an application may store a `HashMap`")]
 
 use std::collections::HashMap;
 use std::fmt::Debug;

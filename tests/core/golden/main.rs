@@ -9,7 +9,6 @@
 //!
 //! This writes missing files and never overwrites existing ones. The file of a released format may only be replaced by
 //! hand.
-#![allow(clippy::disallowed_methods, reason = "an environment variable enables writing")]
 
 mod clients;
 mod crdt;

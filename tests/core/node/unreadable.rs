@@ -76,7 +76,6 @@ fn one_omitted_field_among_readable_messages_is_reported() {
 }
 
 #[test]
-#[allow(clippy::disallowed_types, reason = "the messages of an application may have hashed containers")]
 fn a_message_need_not_read_back_as_the_same_bytes_or_value() {
     let in_any_order: std::collections::HashSet<u32> = (0..100).collect();
     assert_eq!(reported(vec![in_any_order]).len(), 0);

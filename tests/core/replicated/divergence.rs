@@ -189,11 +189,9 @@ fn responses_are_not_compared_below_level_3() {
 
 /// Sells the first free seat of a hashed set, or the lowest one. Its responses and its snapshot have the order of that set.
 #[derive(Clone, Debug)]
-#[allow(clippy::disallowed_types, reason = "the program under test has hashed containers")]
 struct Seats<const IS_SORTED: bool>(HashSet<u32>);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[allow(clippy::disallowed_types, reason = "the program under test has hashed containers")]
 struct Sale {
     seat: u32,
     free: HashMap<u32, bool>,

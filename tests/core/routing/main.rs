@@ -1,5 +1,5 @@
 //! Routing: properties of hashing, and scenarios of the balancer.
-#![allow(missing_docs, clippy::unwrap_used, clippy::disallowed_types, reason = "a test")]
+#![allow(missing_docs, clippy::unwrap_used, reason = "a test")]
 
 mod balancer;
 mod endpoints;

@@ -1,10 +1,5 @@
 //! Admission control on threads, tasks and HTTP, by example and against references. `tests/loom` checks the sharing.
 #![allow(missing_docs, reason = "a test")]
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "a driver under test runs on real time and threads"
-)]
 
 #[cfg(feature = "tower")]
 mod defaults;

@@ -18,7 +18,6 @@
 //!
 //! This writes missing archives with GNU tar, and never overwrites existing ones. The variable names the commit, so that
 //! the `QUORATE_BLESS=1` of the golden files cannot store a later format under an old name.
-#![allow(clippy::disallowed_methods, reason = "real nodes run on real time")]
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

@@ -70,7 +70,6 @@
     feature = "saga",
     feature = "std"
 ))]
-#![allow(clippy::disallowed_types, reason = "the tests share a lock")]
 
 #[cfg(feature = "derive")]
 mod crdt;

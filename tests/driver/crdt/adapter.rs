@@ -1,5 +1,4 @@
 //! A user's record on the ready-made replica: changes, subscriptions, failures and backups.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a driver runs on real time")]
 
 use std::net::TcpListener;
 use std::time::Duration;

@@ -1,9 +1,4 @@
 //! The driver on threads and on tokio, with a small durable machine, loopback sockets and real files.
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "a driver under test runs on real time and threads"
-)]
 
 mod conformance;
 #[cfg(feature = "cbor")]

@@ -1,9 +1,4 @@
 //! The connections between the nodes of a service: addresses, file descriptors, TLS and links. Even nodes run on tokio.
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "a driver under test runs on real time and threads"
-)]
 
 #[cfg(all(feature = "tls", feature = "tokio"))]
 mod adapters;

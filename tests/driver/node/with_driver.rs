@@ -1,9 +1,4 @@
 //! A wire node and a node of the driver are peers over TCP.
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "the driver runs on real sockets and time"
-)]
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};

@@ -1,5 +1,4 @@
 //! Wire nodes that run their jobs on real files, in virtual time.
-#![allow(clippy::disallowed_methods, reason = "the tests damage real files")]
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,5 +1,5 @@
 //! The adapters of routing: the cache, and the balancer as a tower service.
-#![allow(missing_docs, clippy::unwrap_used, clippy::disallowed_types, reason = "a test")]
+#![allow(missing_docs, clippy::unwrap_used, reason = "a test")]
 
 #[cfg(feature = "tokio")]
 mod cache;

@@ -1,9 +1,4 @@
 //! Awaitable calls between two nodes on loopback sockets. Each test runs on every runtime.
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "a driver under test runs on real time and threads"
-)]
 #![allow(clippy::unwrap_used, reason = "a test may fail loudly")]
 
 use std::future::pending;

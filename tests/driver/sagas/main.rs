@@ -1,11 +1,6 @@
 //! The adapter of sagas, with real stores, threads and processes.
 #![cfg(all(feature = "saga", feature = "std"))]
 #![allow(unreachable_pub, reason = "a test binary has no public")]
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "the adapter runs on real time and threads"
-)]
 
 #[cfg(feature = "raft")]
 mod archive;

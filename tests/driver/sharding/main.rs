@@ -1,10 +1,5 @@
 //! Sharded services on sockets and disks, with a state machine as a user would write it. Timeouts and most faults are in
 //! `tests/driver/simulation/sharding`.
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "tests of the driver use threads and clocks"
-)]
 
 mod failures;
 mod identity;

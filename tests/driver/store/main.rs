@@ -1,5 +1,4 @@
 //! The stores on real files: conformance, migration, and the pinned format of the write-ahead log.
-#![allow(clippy::disallowed_types, reason = "two closures of a test share a directory")]
 
 mod broken;
 #[cfg(unix)]

@@ -5,8 +5,6 @@
 //! A binary of its own: a child that is being started shares the locks of all open stores, so another test could not
 //! reopen its store.
 #![cfg(unix)]
-#![allow(clippy::disallowed_methods, reason = "processes run in real time")]
-#![allow(clippy::disallowed_types, reason = "kills need real randomness")]
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};

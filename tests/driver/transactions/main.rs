@@ -1,9 +1,4 @@
 //! The adapter of two-phase commit, with real stores, threads, sockets and processes.
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "a driver runs on real time and threads"
-)]
 #![allow(unreachable_pub, reason = "a test binary has no public")]
 
 mod fixture;

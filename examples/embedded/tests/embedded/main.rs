@@ -1,10 +1,5 @@
 //! The tests of the example: its store and its loop against the library's suites, and whole clusters of
 //! processes.
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "the program runs on real threads, sockets and files"
-)]
 
 mod cluster;
 mod conformance;

@@ -1,11 +1,6 @@
 //! Tests of the example `kv`: real processes on loopback, killed at random under load, and tests of single modules.
 #![allow(missing_docs, unreachable_pub, reason = "a test")]
 #![allow(dead_code, reason = "the tests call only a part of the example's modules")]
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "processes, sockets and clocks are what is tested"
-)]
 
 #[path = "../../src/args.rs"]
 mod args;
