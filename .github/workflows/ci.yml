@@ -59,7 +59,7 @@ jobs:
           --test network --test node --test routing --test rpc --test sagas --test service --test sharding --test store
           --test transactions --test transactions_guide
       - if: ${{ !cancelled() && runner.os == 'Windows' }}
-        run: cargo test --locked --manifest-path tests/platforms/Cargo.toml --features windows
+        run: cargo test --locked --manifest-path tests/targets/Cargo.toml --features windows
 
   release:
     strategy:

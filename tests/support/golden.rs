@@ -1,9 +1,9 @@
-//! Compares bytes with the files in `tests/golden`. With `QUORATE_BLESS=1`, a missing file is written.
+//! Compares bytes with the files in `tests/data/golden`. With `QUORATE_BLESS=1`, a missing file is written.
 
 use std::path::{Path, PathBuf};
 
 pub(crate) fn path(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../golden").join(format!("{name}.bin"))
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../data/golden").join(format!("{name}.bin"))
 }
 
 /// Compares `bytes` with the golden file `name`.

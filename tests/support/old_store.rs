@@ -1,4 +1,4 @@
-//! Writes stores of format 2, which the library only reads. The archives of `tests/compat` pin that format.
+//! Writes stores of format 2, which the library only reads. The archives of `tests/data/compat` pin that format.
 #![allow(dead_code, reason = "each test binary uses a part")]
 
 use std::collections::BTreeMap;

@@ -134,8 +134,8 @@ mod tests {
         let parcels = [Content::Letters(vec![letter]), Content::Note(Encoded([1, 2].into()))]
             .map(|content| Parcel(MARK, content));
         let golden: [&[u8]; 2] = [
-            include_bytes!("../../../tests/golden/parcel-letters.bin"),
-            include_bytes!("../../../tests/golden/parcel-note.bin"),
+            include_bytes!("../../../tests/data/golden/parcel-letters.bin"),
+            include_bytes!("../../../tests/data/golden/parcel-note.bin"),
         ];
         for (parcel, bytes) in parcels.into_iter().zip(golden) {
             assert_eq!(wire::decode(bytes), Ok(parcel));

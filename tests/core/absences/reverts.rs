@@ -1,4 +1,4 @@
-//! Each file of `tests/reverts` still fits the source, and names a test.
+//! Each file of `models/reverts` still fits the source, and names a test.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -26,7 +26,7 @@ struct Edit {
 
 #[test]
 fn every_revert_fits_the_source() {
-    let folder = root().join("tests/reverts");
+    let folder = root().join("models/reverts");
     let paths = links::files(&folder, "toml");
     let mut names = BTreeSet::new();
     assert!(!paths.is_empty());

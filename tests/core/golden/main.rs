@@ -1,6 +1,6 @@
 //! Format stability: later releases must read the bytes that earlier releases wrote.
 //!
-//! Each test compares an encoding with `tests/golden/<name>.bin`. A difference is a new format. It needs a new version
+//! Each test compares an encoding with `tests/data/golden/<name>.bin`. A difference is a new format. It needs a new version
 //! byte and a decoder for the old format, not a new golden file. To write the files of new types, run
 //!
 //! ```text

@@ -54,7 +54,7 @@ impl Fixture {
     /// Hold the guard until all nodes have stopped.
     pub(crate) fn unpack(name: &str, write: fn(&Self)) -> (MutexGuard<'static, ()>, Self) {
         let exclusive = crate::exclusive();
-        let archive = PathBuf::from(format!("{}/../compat/{name}.tar.gz", env!("CARGO_MANIFEST_DIR")));
+        let archive = PathBuf::from(format!("{}/../data/compat/{name}.tar.gz", env!("CARGO_MANIFEST_DIR")));
         let (release, _) = name.split_once('/').unwrap();
         if !archive.exists() && std::env::var_os("QUORATE_BLESS").is_some_and(|commit| commit == release) {
             let written = Self::empty();

@@ -1,6 +1,6 @@
 //! Compatibility with released commits: their stores open.
 //!
-//! Each folder of `tests/compat` has stores that the commit of its name wrote. Never replace them. `4653545` has format 1.
+//! Each folder of `tests/data/compat` has stores that the commit of its name wrote. Never replace them. `4653545` has format 1.
 //!
 //! | archive | content | tested in |
 //! |---|---|---|

@@ -35,7 +35,7 @@ struct Fixture {
 impl Fixture {
     fn unpack(release: &str) -> Self {
         let fixture = Self { directory: tempfile::tempdir().unwrap(), _exclusive: crate::exclusive() };
-        let archive = format!("{}/../compat/{release}/library.tar.gz", env!("CARGO_MANIFEST_DIR"));
+        let archive = format!("{}/../data/compat/{release}/library.tar.gz", env!("CARGO_MANIFEST_DIR"));
         assert!(
             Command::new("tar")
                 .args(["-xzf", &archive])

@@ -1,4 +1,4 @@
-//! The family `coordination` on real nodes. `tests/core/coordination` tests its machines.
+//! The family `coordination` on real nodes. `tests/core/systems/coordination` tests its machines.
 
 mod fixture;
 mod ids;

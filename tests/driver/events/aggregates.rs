@@ -246,7 +246,7 @@ fn events_keys_and_snapshots_have_the_golden_bytes() {
     });
     let mut bytes = Vec::new();
     wire::encode(&written.collect::<Vec<Stored>>(), usize::MAX, &mut bytes).unwrap();
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../golden/aggregate/history.bin");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../data/golden/aggregate/history.bin");
     if std::env::var_os("QUORATE_BLESS").is_some() && !std::fs::exists(path).unwrap() {
         std::fs::write(path, &bytes).unwrap();
     }

@@ -1,4 +1,4 @@
-//! The event store, queues and projections on real nodes. `tests/core/events` tests their machines.
+//! The event store, queues and projections on real nodes. `tests/core/systems/events` tests their machines.
 
 mod aggregates;
 mod cluster;

@@ -1,3 +1,3 @@
-//! Leaderless replication on real sockets and disks. `tests/core/leaderless` has the scenarios in memory.
+//! Leaderless replication on real sockets and disks. `tests/core/systems/leaderless` has the scenarios in memory.
 
 mod driver;

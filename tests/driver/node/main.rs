@@ -2,9 +2,9 @@
 #![allow(missing_docs, unreachable_pub, reason = "a test")]
 
 #[allow(dead_code, reason = "the tests of the core use the other parts")]
-#[path = "../../core/node/fixture.rs"]
+#[path = "../../core/foundation/node/fixture.rs"]
 mod fixture;
-#[path = "../../core/node/lines.rs"]
+#[path = "../../core/foundation/node/lines.rs"]
 mod lines;
 mod with_driver;
 mod with_store;

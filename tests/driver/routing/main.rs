@@ -3,7 +3,7 @@
 
 #[cfg(feature = "tokio")]
 mod cache;
-#[path = "../../core/routing/endpoints.rs"]
+#[path = "../../core/systems/routing/endpoints.rs"]
 mod endpoints;
 #[cfg(feature = "http")]
 mod guides;

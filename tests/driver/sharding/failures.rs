@@ -26,7 +26,8 @@ fn saved_layout(fixture: &Fixture, id: u64) -> Layout {
 
 #[test]
 fn the_saved_layout_of_this_release_is_read() {
-    let golden = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../golden/sharding/node-layout.bin");
+    let golden =
+        std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../data/golden/sharding/node-layout.bin");
     if !golden.exists() && std::env::var_os("QUORATE_BLESS").is_some() {
         let fixture = Fixture::new(2, |_| {});
         eventually("the shards are saved", || saved_layout(&fixture, 1).shard_count() == 2);

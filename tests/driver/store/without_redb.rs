@@ -83,7 +83,7 @@ fn a_service_is_created_and_restarted() {
 fn an_old_store_is_refused_with_the_remedy() {
     for release in ["4653545", "959a843b"] {
         let unpacked = tempfile::tempdir().unwrap();
-        let archive = format!("{}/../compat/{release}/library.tar.gz", env!("CARGO_MANIFEST_DIR"));
+        let archive = format!("{}/../data/compat/{release}/library.tar.gz", env!("CARGO_MANIFEST_DIR"));
         assert!(
             Command::new("tar").args(["-xzf", &archive]).current_dir(&unpacked).status().unwrap().success()
         );

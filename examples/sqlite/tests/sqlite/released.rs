@@ -50,7 +50,7 @@ fn the_database_of_0_1_4_opens_whole() {
 
 /// A cluster without running nodes, with the directory and the backup that the commit `release` wrote.
 fn unpacked(release: &str) -> Cluster {
-    let archive = format!("{}/../../tests/compat/{release}/sqlite.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    let archive = format!("{}/../../tests/data/compat/{release}/sqlite.tar.gz", env!("CARGO_MANIFEST_DIR"));
     // Only that commit may write the archive: see `tests/driver/compat/fixture.rs`.
     if !Path::new(&archive).exists() && std::env::var_os("QUORATE_BLESS").is_some_and(|it| it == release) {
         write_archive(&archive);

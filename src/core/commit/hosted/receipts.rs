@@ -120,7 +120,7 @@ mod tests {
         Receipt { slot: Slot(2), tx: TxId { coordinator: NodeId(100), number }, text: "a".into() }
     }
 
-    /// These types are not exported, so `tests/golden` cannot check their encoding. The bytes are stored on
+    /// These types are not exported, so `tests/data/golden` cannot check their encoding. The bytes are stored on
     /// disk, and must never change.
     #[test]
     fn the_bytes_of_receipts_and_levels_are_pinned() {

@@ -151,7 +151,7 @@ mod tests {
     use crate::raft::Term;
     use crate::wire;
 
-    /// These types are not exported, so `tests/golden` cannot check their encoding. Replicas on different
+    /// These types are not exported, so `tests/data/golden` cannot check their encoding. Replicas on different
     /// releases exchange these bytes, so they must never change.
     #[test]
     fn the_bytes_between_replicas_are_pinned() {

@@ -119,8 +119,7 @@ fn the_store_conforms_with_small_files() {
 
 #[test]
 fn a_plain_node_writes_the_bytes_of_the_pinned_directory() {
-    let mut pinned =
-        crashes::load(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/driver/store/format-3"));
+    let mut pinned = crashes::load(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/format-3"));
     let (volume, salt) = (Simulated::default(), open(&Simulated::of(pinned.clone())).unwrap().wal.head.salt);
     let file = volume.open(head::NAME, volume::Access::Create).unwrap();
     let mut head = Head::create(file, IDENTITY, Format::Plain).unwrap();

@@ -25,7 +25,7 @@ mod sender;
 mod service;
 mod slow_followers;
 mod starts;
-#[path = "../../support/tier.rs"]
+#[path = "../../../support/tier.rs"]
 mod tier;
 #[cfg(feature = "commit")]
 mod transfer;

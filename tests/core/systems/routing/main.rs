@@ -4,7 +4,7 @@
 mod balancer;
 mod endpoints;
 mod hashing;
-#[path = "../../support/tier.rs"]
+#[path = "../../../support/tier.rs"]
 mod tier;
 
 use endpoints::weighted;

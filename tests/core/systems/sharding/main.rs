@@ -2,7 +2,7 @@
 
 mod arrivals;
 mod decisions;
-#[path = "../../support/dice.rs"]
+#[path = "../../../support/dice.rs"]
 mod dice;
 mod disasters;
 mod golden;
@@ -16,6 +16,6 @@ mod pure;
 mod retries;
 mod sources;
 mod steward;
-#[path = "../../support/tier.rs"]
+#[path = "../../../support/tier.rs"]
 mod tier;
 mod wallet;

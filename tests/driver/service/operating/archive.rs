@@ -12,7 +12,7 @@ use quorate::replicated::{ARCHIVE, Cause, Error, Operation};
 use super::{Host, NEW, Node, OLD, PAGE_KEY, Shelf, TAIL_KEY, put, read, stop};
 use crate::loopback::eventually;
 
-const PINNED: &[u8] = include_bytes!("../../../golden/backup-2.bin");
+const PINNED: &[u8] = include_bytes!("../../../data/golden/backup-2.bin");
 const LABEL: u8 = 7;
 
 fn labelled(host: &Host) -> Setup {

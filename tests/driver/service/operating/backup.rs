@@ -13,7 +13,7 @@ use quorate::replicated::{Cause, Error, Halt, StateMachine};
 use super::{Host, NEW, OLD, Shelf, put, read, stop, three};
 use crate::loopback::eventually;
 
-const PINNED: &[u8] = include_bytes!("../../../golden/backup-1.bin");
+const PINNED: &[u8] = include_bytes!("../../../data/golden/backup-1.bin");
 
 fn restore<S: Served>(setup: &Setup, bytes: &[u8]) -> Result<Restored, BackupError> {
     setup.restore_with::<S>(bytes, &mut MemoryStore::new(), |_, _| {})

@@ -257,7 +257,8 @@ fn the_sessions_of_a_backup_mask_no_write_of_a_new_cluster() {
 #[test]
 fn a_backup_of_the_first_format_is_restored() {
     long_scenario(|_| {
-        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../golden/sharding/backup.bin");
+        let path =
+            std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../data/golden/sharding/backup.bin");
         if !path.exists() && std::env::var_os("QUORATE_BLESS").is_some() {
             let old = Fixture::new(2, |_| {}).node(1);
             old.fill(NAMES.into_iter());

@@ -1,6 +1,6 @@
 //! A move into a group with a newer version of the application, also below level 2.
 
-#[path = "../../../core/sharding/wallet.rs"]
+#[path = "../../../core/systems/sharding/wallet.rs"]
 mod wallet;
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};

@@ -1,4 +1,4 @@
-//! Power cuts during a migration. `tests/compat` migrates stores that the old release wrote.
+//! Power cuts during a migration. `tests/data/compat` migrates stores that the old release wrote.
 
 use super::power::cut_everywhere;
 use super::*;

@@ -239,7 +239,7 @@ fn hosts_and_single_nodes_refuse_each_other() {
     }
 }
 
-/// The writes of the directory `tests/driver/store/format-4`. Never change them, or replace its files.
+/// The writes of the directory `tests/data/format-4`. Never change them, or replace its files.
 fn pinned_life() -> Vec<Vec<Step>> {
     let create = |group, text| Step::Create(group, vec![put(0, text)]);
     let first =
@@ -254,7 +254,7 @@ fn pinned_life() -> Vec<Vec<Step>> {
 }
 
 fn pinned() -> Files {
-    load(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/driver/store/format-4"))
+    load(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/format-4"))
 }
 
 #[test]

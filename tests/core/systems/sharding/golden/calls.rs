@@ -64,7 +64,8 @@ fn the_calls_of_operations_are_stable() {
 
 #[test]
 fn the_notes_of_relayed_letters_are_stable() {
-    let parcel: Parcel = quorate::wire::decode(include_bytes!("../../../golden/parcel-letters.bin")).unwrap();
+    let parcel: Parcel =
+        quorate::wire::decode(include_bytes!("../../../../data/golden/parcel-letters.bin")).unwrap();
     pin_notes(
         "relayed-letters",
         [Note::Relay(NODE, parcel.clone()), Note::Relayed(OTHER, parcel)].into_iter(),
