@@ -14,7 +14,8 @@ BEGIN {
 /^SF:/ {
     path = $0
     sub(/.*\/src\/core\//, "", path)
-    sub(/\.rs$/, "", path)
+    sub(/^(foundation|systems)\//, "", path)
+    sub(/(\/mod)?\.rs$/, "", path)
     depth = split(path, parts, "/")
     module = parts[1]
     submodule = depth > 1 ? module "::" parts[2] : module

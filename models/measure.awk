@@ -19,6 +19,8 @@ FNR == 1 { report++ }
     file = source
     sub(/.*src\/core\//, "", file)
     module = file
+    if (sub(/^on_raft\/commit\//, "", module)) module = "commit_on_raft"
+    if (sub(/^on_raft\/saga\//, "", module)) module = "saga_on_raft"
     sub(/(\.rs|\/.*)$/, "", module)
     is_counted = module in is_module && file !~ ENCODINGS
     if (is_counted) find_omitted_lines(source)

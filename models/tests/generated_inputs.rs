@@ -38,8 +38,10 @@ fn is_inhabited(variant: &syn::Variant) -> bool {
 
 /// The public enums of a module of the core, such as `raft/membership`, and of the modules below it.
 fn public_enums(module: &str) -> Vec<PublicEnum> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../src/core").join(module);
-    let source = fs::read_to_string(folder.with_extension("rs")).unwrap();
+    let folder = module.replace("commit_on_raft", "on_raft/commit").replace("saga_on_raft", "on_raft/saga");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../src/core").join(folder);
+    let file = if module.contains('/') { folder.with_extension("rs") } else { folder.join("mod.rs") };
+    let source = fs::read_to_string(file).unwrap();
     let mut enums = Vec::new();
     for item in syn::parse_file(&source).unwrap().items {
         match item {

@@ -28,55 +28,40 @@ extern crate self as quorate;
 
 #[cfg(feature = "std")]
 mod ambient;
-#[cfg(feature = "crdt")]
-pub mod clock;
 #[cfg(feature = "commit")]
 pub mod commit;
 #[cfg(all(feature = "commit", feature = "raft", feature = "wire"))]
+#[path = "on_raft/commit/mod.rs"]
 pub mod commit_on_raft;
-pub mod config;
-#[cfg(feature = "coordination")]
-pub mod coordination;
 #[cfg(feature = "crdt")]
 pub mod crdt;
-pub mod durable;
-pub mod either;
-#[cfg(feature = "events")]
-pub mod events;
-pub mod id;
+mod foundation;
 #[doc(hidden)]
 pub mod internal;
-#[cfg(feature = "leaderless")]
-pub mod leaderless;
-pub mod ledger;
-pub mod machine;
-pub mod node;
 #[cfg(all(feature = "raft", feature = "wire"))]
 pub mod on_raft;
-mod payload;
-pub mod quorum;
 #[cfg(feature = "raft")]
 pub mod raft;
 #[cfg(all(feature = "raft", feature = "wire"))]
 pub mod replicated;
 #[cfg(feature = "resilience")]
 pub mod resilience;
-pub mod retryable;
-#[cfg(feature = "routing")]
-pub mod routing;
-#[cfg(feature = "rpc")]
-pub mod rpc;
-mod run;
 #[cfg(feature = "saga")]
 pub mod saga;
 #[cfg(all(feature = "saga", feature = "raft", feature = "wire"))]
+#[path = "on_raft/saga/mod.rs"]
 pub mod saga_on_raft;
+mod systems;
+#[cfg(feature = "testing")]
+pub mod testing;
+
+// These two folders only group the source. Users and the other modules name what is in them from the root.
+#[cfg(feature = "crdt")]
+pub use foundation::clock;
 #[cfg(any(feature = "coordination", feature = "sharding"))]
-mod sequence;
+use foundation::sequence;
 #[cfg(feature = "serde")]
-mod serial;
-#[cfg(feature = "sharding")]
-pub mod sharding;
+use foundation::serial;
 #[cfg(any(
     feature = "commit",
     feature = "crdt",
@@ -85,19 +70,25 @@ pub mod sharding;
     feature = "rpc",
     feature = "saga"
 ))]
-mod shared;
-#[cfg(feature = "testing")]
-pub mod testing;
-pub mod time;
-mod versions;
+use foundation::shared;
 #[cfg(any(feature = "commit", feature = "leaderless", all(feature = "raft", feature = "wire")))]
-#[cfg_attr(
-    not(any(feature = "leaderless", all(feature = "raft", feature = "wire"))),
-    allow(dead_code, reason = "transactions do not reorder their queue")
-)]
-mod window;
+use foundation::window;
 #[cfg(feature = "wire")]
-pub mod wire;
+pub use foundation::wire;
+pub use foundation::{config, durable, either, id, ledger, machine, node, quorum, retryable, time};
+use foundation::{payload, run, versions};
+#[cfg(feature = "coordination")]
+pub use systems::coordination;
+#[cfg(feature = "events")]
+pub use systems::events;
+#[cfg(feature = "leaderless")]
+pub use systems::leaderless;
+#[cfg(feature = "routing")]
+pub use systems::routing;
+#[cfg(feature = "rpc")]
+pub use systems::rpc;
+#[cfg(feature = "sharding")]
+pub use systems::sharding;
 
 pub use payload::Payload;
 pub use run::Run;

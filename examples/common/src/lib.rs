@@ -57,7 +57,7 @@ pub fn free_ports(count: u16) -> u16 {
     })
 }
 
-/// Unpacks the stores `name` that `release` wrote. `tests/data/compat/main.rs` describes them.
+/// Unpacks the stores `name` that `release` wrote. `tests/driver/compat/main.rs` describes them.
 pub fn unpack(release: &str, name: &str, into: &Path) -> Result<(), String> {
     let archive = format!("{}/../../tests/data/compat/{release}/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
     run("tar", ["-xzf".as_ref(), archive.as_ref(), "-C".as_ref(), into])

@@ -26,7 +26,7 @@ fn assert_fails(check: impl FnOnce(), words: &[&str]) -> String {
 
 #[test]
 fn the_manual_compares_each_method_with_the_event_loop() {
-    let source = include_str!("../../../src/core/machine.rs");
+    let source = include_str!("../../../src/core/foundation/machine.rs");
     let manual = include_str!("../../../docs/check/verification.md");
     let (_, section) = manual.split_once("## Worlds and the event loop").unwrap();
     let (table, _) = section.split_once("\n## ").unwrap();

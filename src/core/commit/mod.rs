@@ -169,12 +169,12 @@
 // | `*/recovery.rs` | durable records, and crash recovery from them | |
 // | `*/invariants.rs`, `*/permute.rs` | invariants of one node, which deserialization checks, and renaming | |
 
+#[cfg(feature = "wire")]
+#[allow(missing_docs, clippy::must_use_candidate, reason = "only the driver and the models use it")]
+pub(crate) mod adapter;
 mod config;
 mod congestion;
 pub mod coordinator;
-#[cfg(feature = "wire")]
-#[allow(missing_docs, clippy::must_use_candidate, reason = "only the driver and the models use it")]
-pub(crate) mod hosted;
 mod ids;
 mod message;
 pub mod participant;

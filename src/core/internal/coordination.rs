@@ -7,7 +7,7 @@ use crate::coordination::ids::Minter;
 use crate::coordination::jobs::Job;
 use crate::coordination::keyspace::KeyRange;
 
-pub use crate::coordination::client::*;
+pub use crate::coordination::adapter::*;
 
 #[inline]
 pub const fn is_one_key(keys: &KeyRange) -> bool {

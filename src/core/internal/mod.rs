@@ -33,15 +33,17 @@ pub fn nanos(duration: core::time::Duration) -> u64 {
 
 #[cfg(all(feature = "raft", feature = "wire"))]
 pub mod on_raft {
-    pub use crate::on_raft::forwarding::{Attempt, Deduplicator, Expiry, Forwarder, PendingRequest, Target};
-    pub use crate::on_raft::health::PULSE;
-    pub use crate::on_raft::stored::stored_image;
+    pub use crate::on_raft::adapter::forwarding::{
+        Attempt, Deduplicator, Expiry, Forwarder, PendingRequest, Target,
+    };
+    pub use crate::on_raft::adapter::health::PULSE;
+    pub use crate::on_raft::adapter::stored::stored_image;
 }
 
 #[cfg(all(feature = "saga", feature = "raft", feature = "wire"))]
 pub mod gateway {
+    pub use crate::saga_on_raft::adapter::*;
     pub use crate::saga_on_raft::founding::{RecoveredSagas, recover_sagas};
-    pub use crate::saga_on_raft::gateway::*;
 }
 
 #[cfg(feature = "std")]
@@ -103,8 +105,8 @@ pub mod saga {
     use crate::id::ClusterId;
     use crate::saga::workflow::{Cell, Config, Engine, Entry, Member};
 
+    pub use crate::saga::workflow::adapter::{AfterCall, Beginning, CallTable};
     pub use crate::saga::workflow::archive::ArchivePressure;
-    pub use crate::saga::workflow::calls::{AfterCall, Beginning, CallTable};
     pub use crate::saga::workflow::failures::{NOT_YET, shortened};
     pub use crate::saga::workflow::lanes::LaneId;
 
@@ -140,7 +142,7 @@ pub mod saga {
 
 #[cfg(all(feature = "commit", feature = "wire"))]
 pub mod commit {
-    pub use crate::commit::hosted::*;
+    pub use crate::commit::adapter::*;
 }
 
 #[cfg(feature = "commit")]
@@ -154,7 +156,7 @@ pub mod commit_participant {
 
 #[cfg(all(feature = "commit", feature = "raft", feature = "wire"))]
 pub mod commit_on_raft {
-    pub use crate::commit_on_raft::hosted::*;
+    pub use crate::commit_on_raft::adapter::*;
 }
 
 #[cfg(feature = "raft")]
@@ -197,10 +199,10 @@ pub mod crdt {
 #[cfg(feature = "sharding")]
 pub mod sharding {
     pub use crate::replicated::backup::loading::{Loaded, Loader};
+    pub use crate::sharding::adapter::*;
     pub use crate::sharding::arrival::{Conversion, imported_bytes, needs_conversion};
     pub use crate::sharding::gate::{Affiliation, Gate, Standing};
     pub use crate::sharding::keyed::colocated;
-    pub use crate::sharding::node::*;
 
     pub const fn report_interval(timing: &Timing) -> core::time::Duration {
         timing.report_interval
@@ -215,7 +217,7 @@ pub mod routing {
 
 #[cfg(feature = "events")]
 pub mod events {
-    pub use crate::events::client::*;
+    pub use crate::events::adapter::*;
 }
 
 #[cfg(all(feature = "resilience", feature = "std"))]

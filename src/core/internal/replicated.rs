@@ -33,8 +33,11 @@ use crate::replicated::Replica;
 use crate::replicated::backup::{BackupFault, BackupPermit, BackupWriter};
 use crate::time::Time;
 
+pub use crate::replicated::adapter::allowance::HostSpace;
+pub use crate::replicated::adapter::parcel::{Content, Letter, Parcel, Parcels};
+pub use crate::replicated::adapter::sharing::{SnapshotTurns, Survey, WriterCount};
+pub use crate::replicated::adapter::stopping::{StopReport, Stopping};
 pub use crate::replicated::addresses::{AddressBook, PeerChange, Place};
-pub use crate::replicated::allowance::HostSpace;
 pub use crate::replicated::application::{
     Application, Constants, Hooks, PreparedCommand, Retainable, Sequel,
 };
@@ -44,10 +47,7 @@ pub use crate::replicated::codec::{PartSource, encoding_at};
 pub use crate::replicated::digest::ResponseHash;
 pub use crate::replicated::health::{Condition, MemberHealth, Obstacle, Vitals, with_disk};
 pub use crate::replicated::level::{ASK_LEVEL, CAPABILITIES};
-pub use crate::replicated::parcel::{Content, Letter, Parcel, Parcels};
 pub use crate::replicated::request::verdict::Asked;
-pub use crate::replicated::sharing::{SnapshotTurns, Survey, WriterCount};
-pub use crate::replicated::stopping::{StopReport, Stopping};
 #[cfg(feature = "check")]
 pub use crate::replicated::table::{SessionTable, TableReply};
 pub use crate::replicated::watch::{Observer, Publisher, Watch};

@@ -85,19 +85,16 @@
 // | `managed.rs` | requests of operators: a group replaces its members |
 // | `retirement.rs` | a graceful stop: the transfer of the leadership |
 // | `repair.rs` | a snapshot replaces what the disk cannot read |
-// | `forwarding.rs` | for adapters: requests reach the leader through any replica |
-// | `health.rs` | for adapters: the health of a replica |
-// | `yielding.rs` | for adapters: a leader whose calls keep failing hands over |
-// | `stored.rs` | for adapters: the records on the disk of a stopped replica |
 // | `permute.rs` | a replica with its nodes renamed: for checks |
+// | `adapter.rs` | what only the driver's adapters use |
+// | `commit/`, `saga/` | the modules `commit_on_raft` and `saga_on_raft`, which `lib.rs` declares |
 
+pub(crate) mod adapter;
 mod api;
 mod change;
 mod config;
 mod disk;
-pub(crate) mod forwarding;
 mod group_client;
-pub(crate) mod health;
 mod leadership;
 mod level;
 mod managed;
@@ -106,9 +103,6 @@ mod permute;
 mod repair;
 mod replica;
 mod retirement;
-pub(crate) mod stored;
-#[cfg(any(feature = "commit", feature = "saga"))]
-pub(crate) mod yielding;
 
 use crate::durable::{Image, Recover};
 use crate::machine::{Machine, RecordOf};

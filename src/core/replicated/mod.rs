@@ -221,14 +221,13 @@
 // | `backup.rs`, `detached.rs`, `table.rs` | backups and recovery; the state outside of a replica |
 // | `health.rs`, `watch.rs`, `readiness.rs` | whether a node is ready, or what it waits for |
 // | `addresses.rs` | the addresses of the members |
-// | `stopping.rs` | a leader hands over before it stops |
-// | `sharing.rs`, `parcel.rs` | the groups of one host share time, memory and messages |
 // | `digest.rs` | replicas that diverge are detected, and stop answering |
 // | `disk.rs` | a state that a database keeps on disk |
 // | `client.rs` | the client: the choice of the node, retries, sessions and command numbers |
+// | `adapter.rs` | what only the driver's adapters use |
 
+pub(crate) mod adapter;
 pub(crate) mod addresses;
-pub(crate) mod allowance;
 mod api;
 pub(crate) mod application;
 pub(crate) mod applier;
@@ -249,7 +248,6 @@ mod halt;
 pub(crate) mod health;
 pub(crate) mod level;
 mod message;
-pub(crate) mod parcel;
 mod parts;
 mod quota;
 mod readiness;
@@ -259,9 +257,7 @@ pub(crate) mod request;
 mod retirement;
 mod session;
 mod sessions;
-pub(crate) mod sharing;
 mod state_machine;
-pub(crate) mod stopping;
 #[cfg(feature = "check")]
 pub(crate) mod table;
 pub(crate) mod watch;

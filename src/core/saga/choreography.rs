@@ -142,7 +142,8 @@ mod serial;
 
 use alloc::collections::BTreeMap;
 
-use super::{Attempt, End, Payload, SagaId, StepId};
+use super::{Attempt, End, SagaId, StepId};
+use crate::Payload;
 use crate::durable::{Identity, Journal, Limits, compact};
 use crate::id::NodeId;
 use crate::machine::{Context, Input, InputOf, Machine};
@@ -161,8 +162,8 @@ pub use recovery::LOW_WATERMARKS;
 pub(crate) mod hidden {
     pub use super::api::Timer;
     pub use super::message::{Message, Publication};
+    pub use super::orchestrator::recovery::{Cell, Entry};
     pub use super::progress::Event;
-    pub use super::recovery::{Cell, Entry};
 }
 pub(crate) use hidden::*;
 

@@ -103,7 +103,8 @@ mod serial;
 use alloc::collections::BTreeMap;
 use core::marker::PhantomData;
 
-use super::{Action, Answer, Call, Epoch, IdempotencyKey, Message, Outcome, Payload};
+use super::{Action, Answer, Call, Epoch, IdempotencyKey, Message, Outcome};
+use crate::Payload;
 use crate::durable::{Identity, Journal, Limits, compact};
 use crate::id::NodeId;
 use crate::machine::{Context, Input, InputOf, Machine, Never};
@@ -116,7 +117,7 @@ pub use recovery::{OWNERS, Owner};
 
 /// Not part of the public API: see `internal/hidden.rs`.
 pub(crate) mod hidden {
-    pub use super::recovery::{Cell, Entry};
+    pub use super::orchestrator::recovery::{Cell, Entry};
 }
 pub(crate) use hidden::*;
 

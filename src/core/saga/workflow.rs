@@ -78,15 +78,15 @@
 // | `succession.rs` | on Raft: calls during a leadership transfer, and after an election |
 // | `clock.rs` | copes with a wall clock that is set back |
 // | `archive.rs`, `block.rs` | compact storage for ended sagas, until their retention period is over |
-// | `calls.rs` | for the application's side: one function at a time for each step, and the wait for a thread |
+// | `adapter.rs` | for the application's side: one function at a time for each step, and the wait for a thread |
 // | `request.rs` | requests of applications and operators |
 // | `hold.rs` | after a disaster recovery: holds sagas, records an operator's findings, and releases them |
 // | `recovery.rs` | records, crash recovery and invariants |
 
+pub(crate) mod adapter;
 mod api;
 pub(crate) mod archive;
 mod block;
-pub(crate) mod calls;
 mod children;
 mod clock;
 mod config;

@@ -1,5 +1,5 @@
 //! `EventNode`, the handle of a node. The decisions are made by the I/O-free state machines in
-//! `core/events/client`. This file has the loop that steps them and performs their calls.
+//! `core/systems/events/adapter`. This file has the loop that steps them and performs their calls.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,6 +1,6 @@
 //! `Tried`, the shared record of one request's attempts. Through it, a balancer exchanges information with
 //! the admission policy that wraps it and with the policies of its endpoints. The logic is in
-//! `core/routing/tried.rs`.
+//! `core/systems/routing/tried.rs`.
 
 use std::sync::{Arc, Mutex};
 

@@ -1,5 +1,5 @@
 //! Configures and starts a node of a replicated store, and handles the notices of its gateway (the replica
-//! with request forwarding, in `saga_on_raft/gateway.rs`).
+//! with request forwarding, in `on_raft/saga/adapter.rs`).
 
 use core::time::Duration;
 use std::path::Path;

@@ -140,7 +140,14 @@ fn lacks_item(file: &Path, item: &str) -> bool {
     let code =
         source.lines().map(str::trim).filter(|line| !line.starts_with("//") && !line.starts_with("use "));
     let mut words = code.flat_map(|line| line.split(|it: char| !it.is_alphanumeric() && it != '_'));
-    file.file_stem().is_none_or(|stem| stem != item) && !words.any(|word| word == item)
+    !is_module(file, item) && !words.any(|word| word == item)
+}
+
+/// Whether `file` is `item.rs` or `item/mod.rs`. The module `commit_on_raft` is `on_raft/commit/mod.rs`.
+fn is_module(file: &Path, item: &str) -> bool {
+    let folder =
+        item.strip_suffix("_on_raft").map_or_else(|| item.to_owned(), |name| format!("on_raft/{name}"));
+    file.ends_with(format!("{item}.rs")) || file.ends_with(format!("{folder}/mod.rs"))
 }
 
 /// The targets of the links, pictures and definitions of links in `line`.

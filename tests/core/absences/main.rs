@@ -17,27 +17,12 @@ use std::path::Path;
 use dependencies::{dependencies, unexpected_packages};
 use source::Source;
 
-/// The modules that protocols are built on. All other modules in `src/core/` are protocols.
-const FOUNDATION: &[&str] = &[
-    "clock",
-    "config",
-    "durable",
-    "either",
-    "shared",
-    "id",
-    "ledger",
-    "machine",
-    "node",
-    "payload",
-    "quorum",
-    "retryable",
-    "sequence",
-    "serial",
-    "time",
-    "versions",
-    "window",
-    "wire",
-];
+/// The folder of the modules that protocols are built on. All other modules in `src/core/` are protocols.
+const FOUNDATION: &str = "src/core/foundation/";
+/// The folders that only group modules. Other modules name those from the root of the crate.
+const GROUPS: &[&str] = &["foundation/", "systems/"];
+/// The core has more files than this, so that no rule passes for lack of sources.
+const CORE_FILES_MIN: usize = 100;
 /// The layers above Raft, and the modules that each may use besides those in its name.
 const LAYERS: &[(&str, &str)] = &[
     ("replicated", "raft"),
@@ -88,18 +73,24 @@ fn root() -> &'static Path {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
 }
 
-/// The sources of the core that must be pure. Never empty, so that no rule passes for lack of sources.
+/// The sources of the core that must be pure.
 fn core() -> Vec<Source> {
     let mut core = source::read(root(), "src/core").expect("src/core/ can be read");
     core.retain(|source| ![AMBIENT, TESTING].contains(&module(&source.path)));
-    assert!(core.len() >= FOUNDATION.len(), "only {} files of the core were found", core.len());
+    assert!(core.len() >= CORE_FILES_MIN, "only {} files of the core were found", core.len());
     core
 }
 
-/// The top-level module that a file of the core belongs to: `raft` for `src/core/raft.rs` and `src/core/raft/election.rs`.
+/// The module that a file of the core belongs to, by the name that it has at the root of the crate.
 fn module(path: &str) -> &str {
     let inside = path.strip_prefix("src/core/").unwrap_or(path);
-    inside.split(['/', '.']).next().unwrap_or(inside)
+    let inside = GROUPS.iter().find_map(|group| inside.strip_prefix(group)).unwrap_or(inside);
+    match inside.split(['/', '.']).collect::<Vec<_>>()[..] {
+        ["on_raft", "commit", ..] => "commit_on_raft",
+        ["on_raft", "saga", ..] => "saga_on_raft",
+        [name, ..] => name,
+        [] => inside,
+    }
 }
 
 fn complaint(source: &Source, at: usize, what: &str) -> String {
@@ -147,7 +138,8 @@ fn panics(source: &Source) -> Vec<String> {
 fn named(source: &Source) -> Vec<usize> {
     let mut found = Vec::new();
     for at in 0..source.tokens.len() {
-        if !matches!(source.text(at), "crate" | "super") || source.text(at + 1) != "::" {
+        let is_visibility = at > 0 && source.spells(at - 1, &["in", "crate"]);
+        if !matches!(source.text(at), "crate" | "super") || source.text(at + 1) != "::" || is_visibility {
             continue;
         }
         if source.text(at + 2) != "{" {
@@ -169,15 +161,19 @@ fn named(source: &Source) -> Vec<usize> {
 
 /// Imports in the wrong direction. Protocols depend on the foundation. A protocol may use another one only if its name
 /// says so, as `commit_on_raft` does.
-fn wrong_imports(source: &Source, modules: &[&str]) -> Vec<String> {
+fn wrong_imports(source: &Source, paths: &[&str]) -> Vec<String> {
     let here = module(&source.path);
     if ABOVE_ALL.contains(&here) {
         return Vec::new();
     }
     let allowed = |name: &str| {
-        let says_so = format!("_{here}_").contains(&format!("_{name}_")) && !FOUNDATION.contains(&here);
-        let says_so = says_so || LAYERS.contains(&(here, name));
-        name == here || FOUNDATION.contains(&name) || says_so || !modules.contains(&name)
+        // A path through a group would hide the module from this rule.
+        if GROUPS.iter().any(|group| group.strip_suffix('/') == Some(name)) {
+            return false;
+        }
+        let says_so = format!("_{here}_").contains(&format!("_{name}_")) || LAYERS.contains(&(here, name));
+        let file = paths.iter().find(|path| module(path) == name);
+        says_so || file.is_none_or(|path| path.starts_with(FOUNDATION))
     };
     let wrong = named(source).into_iter().filter(|at| !allowed(source.text(*at)));
     wrong.map(|at| complaint(source, at, &format!("`{here}` must not depend on it"))).collect()
@@ -226,8 +222,9 @@ fn the_core_calls_nothing_that_panics() {
 fn dependencies_point_one_way() {
     let sources = source::read(root(), "src/core").expect("src/core/ can be read");
     let modules: Vec<_> = sources.iter().map(|source| module(&source.path)).collect();
-    assert!(modules.len() >= FOUNDATION.len() && modules.contains(&AMBIENT) && modules.contains(&TESTING));
-    assert_none(&sources.iter().flat_map(|source| wrong_imports(source, &modules)).collect::<Vec<_>>());
+    assert!(modules.len() >= CORE_FILES_MIN && modules.contains(&AMBIENT) && modules.contains(&TESTING));
+    let paths: Vec<_> = sources.iter().map(|source| source.path.as_str()).collect();
+    assert_none(&sources.iter().flat_map(|source| wrong_imports(source, &paths)).collect::<Vec<_>>());
 }
 
 #[test]
@@ -317,28 +314,42 @@ mod each_rule_finds_violations {
 
     #[test]
     fn on_imports_in_the_wrong_direction() {
-        let modules = ["raft", "resilience", "commit", "commit_on_raft", "ambient", "ledger", "id"];
-        let wrong = |path: &str, text: &str| wrong_imports(&Source::new(path, text), &modules).len();
+        let paths = [
+            "src/core/raft/mod.rs",
+            "src/core/resilience/mod.rs",
+            "src/core/commit/mod.rs",
+            "src/core/on_raft/commit/mod.rs",
+            "src/core/systems/rpc/mod.rs",
+            "src/core/ambient.rs",
+            "src/core/foundation/ledger.rs",
+            "src/core/foundation/id.rs",
+        ];
+        let wrong = |path: &str, text: &str| wrong_imports(&Source::new(path, text), &paths).len();
         for planted in [
             "use crate::resilience::Breaker;",
             "use crate::ambient;",
+            "use crate::rpc::Client;",
+            "use crate::systems::rpc::Client;",
+            "use crate::commit_on_raft::CoordinatorOnRaft;",
             "use super::super::ambient::entropy;",
             "use crate::{id::NodeId, resilience::{Breaker, Raft}, ledger};",
             "fn f() { crate::commit::g() }",
         ] {
             assert_eq!(wrong("src/core/raft/election.rs", planted), 1, "{planted}");
         }
-        assert_eq!(wrong("src/core/ledger.rs", "use crate::raft::Raft;"), 1);
-        assert_eq!(wrong("src/core/ledger/timers.rs", "use crate::ambient::wall_clock;"), 1);
+        assert_eq!(wrong("src/core/foundation/ledger.rs", "use crate::raft::Raft;"), 1);
+        assert_eq!(wrong("src/core/foundation/ledger/timers.rs", "use crate::ambient::wall_clock;"), 1);
+        assert_eq!(wrong("src/core/on_raft/replica.rs", "use crate::commit::Coordinator;"), 1);
+        assert_eq!(wrong("src/core/systems/routing/mod.rs", "use super::rpc::Client;"), 1);
         assert_eq!(
-            wrong("src/core/commit_on_raft.rs", "use crate::{resilience, commit, raft};"),
+            wrong("src/core/on_raft/commit/mod.rs", "use crate::{resilience, commit, raft};"),
             1,
             "its name lists the families that it may use"
         );
 
         let innocent = "use crate::id::{NodeId}; use super::Raft; use crate::{ledger::{ambient}, raft::log};";
-        assert_eq!(wrong("src/core/raft.rs", innocent), 0);
-        assert_eq!(wrong("src/core/internal.rs", "use crate::raft::Raft;"), 0);
+        assert_eq!(wrong("src/core/raft/mod.rs", innocent), 0);
+        assert_eq!(wrong("src/core/internal/mod.rs", "use crate::raft::Raft;"), 0);
     }
 
     #[test]

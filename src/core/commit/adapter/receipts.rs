@@ -108,7 +108,7 @@ mod tests {
     use alloc::sync::Arc;
 
     use super::*;
-    use crate::commit::hosted::{AdapterCell, Catalog, Cell, Entry, Host, Request, Stored};
+    use crate::commit::adapter::{AdapterCell, Catalog, Cell, Entry, Host, Request, Stored};
     use crate::commit::{Coordinator, Message, Participant};
     use crate::durable::{Image, JOURNAL, replay};
     use crate::id::{ClusterId, NodeId};

@@ -4,8 +4,8 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{OnRaft, Replicated};
 use crate::durable::Identity;
+use crate::on_raft::{OnRaft, Replicated};
 use crate::raft::{Index, Position, Term};
 use crate::replicated::Status;
 use crate::replicated::health::{Condition, Vitals};

@@ -2,8 +2,8 @@
 
 use alloc::vec::Vec;
 
-use super::{ChangeOf, Disk, Replicated};
 use crate::durable::{DurableState, IDENTITY, Identity, Image, Recover, RecoverError, replay};
+use crate::on_raft::{ChangeOf, Disk, Replicated};
 use crate::raft::{self, Cell, Entry, EntryPayload, Index, LOG, Position, Raft, SNAPSHOT};
 use crate::replicated::applier::AppliedState as _;
 #[cfg(feature = "saga")]

@@ -1,7 +1,7 @@
 //! The pure logic behind a replicated `driver::transactions` coordinator, whose Raft leader calls the
 //! resources.
 //!
-//! The single-node `Host` (see `commit/hosted.rs`, which also defines the terms) runs unchanged on Raft. The
+//! The single-node `Host` (see `commit/adapter.rs`, which also defines the terms) runs unchanged on Raft. The
 //! coordinator, the participant of each *shared* resource (one that all replicas can reach), and the prefix
 //! of the branch ids are all stored in the log. To them, a leader change looks like a crash and a restart.
 //! Each leadership has its own dispatcher.
@@ -47,16 +47,16 @@ use alloc::vec::Vec;
 use core::marker::PhantomData;
 use core::time::Duration;
 
+use crate::commit::adapter::{self, Event, Owner, Slot, Stored, Work};
 use crate::commit::coordinator::Notice::HeuristicDamage;
 use crate::commit::coordinator::Refusal;
-use crate::commit::hosted::{self, Event, Owner, Slot, Stored, Work};
 use crate::durable::{DurableState, Recover, RecoverError};
 use crate::id::{LogId, NodeId};
 use crate::machine::{
     Capabilities, Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine, Origin,
 };
-use crate::on_raft::forwarding::{Deduplicator, Forwarder};
-use crate::on_raft::yielding::{YIELD, Yielding};
+use crate::on_raft::adapter::forwarding::{Deduplicator, Forwarder};
+use crate::on_raft::adapter::yielding::{YIELD, Yielding};
 use crate::on_raft::{self, Managed, OnRaft};
 use crate::time::{Delay, Time};
 use crate::versions::OTHER_STORES;
@@ -170,7 +170,7 @@ impl<W: Work> Replica<W> {
             Request::Drain if self.stop == Stop::NotRequested => {
                 self.stop = Stop::Draining(cx.now().after(self.hosted_config.drain_timeout));
                 if let Some(leading) = &mut self.leading {
-                    leading.backlog.push_back(hosted::Request::Drain);
+                    leading.backlog.push_back(adapter::Request::Drain);
                 }
             }
             Request::Drain => {}
@@ -224,7 +224,7 @@ impl<W: Work> Replica<W> {
             // report only passes on what a remote resource has stored on its own disk.
             Effect::Notify {
                 notice:
-                    on_raft::Notice::Inner(hosted::Notice::Coordinator(HeuristicDamage {
+                    on_raft::Notice::Inner(adapter::Notice::Coordinator(HeuristicDamage {
                         tx,
                         participant,
                         heuristic_outcome,

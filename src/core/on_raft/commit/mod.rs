@@ -37,7 +37,7 @@
 //! ```
 
 #[allow(missing_docs, clippy::must_use_candidate, reason = "only the driver and the models use it")]
-pub(crate) mod hosted;
+pub(crate) mod adapter;
 
 use alloc::sync::Arc;
 use core::mem::size_of;

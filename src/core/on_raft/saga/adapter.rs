@@ -1,5 +1,5 @@
 //! A *gateway* wraps a replica of the workflow engine, so that any node accepts requests. The engine runs
-//! only on the leader, so other nodes [forward](crate::on_raft::forwarding) their requests to it.
+//! only on the leader, so other nodes [forward](crate::on_raft::adapter::forwarding) their requests to it.
 //!
 //! The node at which a caller submits a request is its *origin*. Each transmission of the request to a leader
 //! is an *attempt*. The leader's own requests take the same code path, but without messages.
@@ -34,8 +34,8 @@ use crate::id::{LogId, NodeId, RequestId};
 use crate::machine::{
     Capabilities, Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine, Origin, Release,
 };
-use crate::on_raft::forwarding::{Attempt, Deduplicator, Forwarder};
-use crate::on_raft::yielding::Yielding;
+use crate::on_raft::adapter::forwarding::{Attempt, Deduplicator, Forwarder};
+use crate::on_raft::adapter::yielding::Yielding;
 use crate::on_raft::{self, Managed};
 use crate::raft::{Refusal, Term};
 use crate::saga::SagaId;

@@ -9,7 +9,7 @@ use core::time::Duration;
 use crate::config::{ConfigError, require};
 use crate::durable::{DurableState, Identity};
 use crate::id::ClusterId;
-use crate::on_raft::stored::{Batch, StoredMachine};
+use crate::on_raft::adapter::stored::{Batch, StoredMachine};
 use crate::on_raft::{ChangeOf, Member};
 use crate::raft::{self, Cell, Entry, Index, Position, StoreId};
 use crate::replicated::backup::BackupFault;

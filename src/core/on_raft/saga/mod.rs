@@ -34,8 +34,8 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+pub(crate) mod adapter;
 pub(crate) mod founding;
-pub(crate) mod gateway;
 
 use alloc::sync::Arc;
 

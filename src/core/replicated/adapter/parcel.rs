@@ -16,10 +16,10 @@ use alloc::vec::Vec;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::{Encoded, Message};
 use crate::id::{GroupId, NodeId};
 use crate::machine::Origin;
 use crate::raft;
+use crate::replicated::{Encoded, Message};
 
 /// The most short messages in one parcel. Each takes less than 200 bytes.
 const LETTERS_MAX: usize = 256;
@@ -134,8 +134,8 @@ mod tests {
         let parcels = [Content::Letters(vec![letter]), Content::Note(Encoded([1, 2].into()))]
             .map(|content| Parcel(MARK, content));
         let golden: [&[u8]; 2] = [
-            include_bytes!("../../../tests/data/golden/parcel-letters.bin"),
-            include_bytes!("../../../tests/data/golden/parcel-note.bin"),
+            include_bytes!("../../../../tests/data/golden/parcel-letters.bin"),
+            include_bytes!("../../../../tests/data/golden/parcel-note.bin"),
         ];
         for (parcel, bytes) in parcels.into_iter().zip(golden) {
             assert_eq!(wire::decode(bytes), Ok(parcel));

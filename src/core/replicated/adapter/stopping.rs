@@ -1,8 +1,8 @@
 //! A graceful stop: a leader transfers its leadership before its node stops.
 
-use super::{Config, Operation};
 use crate::id::NodeId;
 use crate::raft::Raft;
+use crate::replicated::{Config, Operation};
 use crate::time::Time;
 
 /// The progress of a graceful stop.

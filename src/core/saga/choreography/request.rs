@@ -12,7 +12,7 @@ use crate::Payload;
 use crate::id::RequestId;
 use crate::machine::Context;
 use crate::saga::config::find;
-use crate::saga::request::check_input;
+use crate::saga::orchestrator::request::check_input;
 use crate::saga::{Action, Cause, DefinitionId, Kind, Resolution, SagaId, StepId, Version};
 
 impl<D: Payload> Participant<D> {

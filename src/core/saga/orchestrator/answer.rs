@@ -5,11 +5,12 @@
 //! `Unseen`, `RetryLater` and a refused undo describe only one attempt, so we ignore them unless that attempt
 //! is still in flight.
 
-use super::{
-    Action, Answer, Attempt, Event, Kind, Notice, Orchestrator, Outcome, Payload, Rejection, SagaId, StepId,
-};
+use crate::Payload;
 use crate::id::NodeId;
 use crate::machine::Context;
+use crate::saga::{
+    Action, Answer, Attempt, Event, Kind, Notice, Orchestrator, Outcome, Rejection, SagaId, StepId,
+};
 
 impl<D: Payload> Orchestrator<D> {
     pub(super) fn on_answer(&mut self, from: NodeId, answer: Answer, cx: &mut impl Context<Self>) {

@@ -7,8 +7,9 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::{Cell, Entry, Orchestrator, Payload};
+use crate::Payload;
 use crate::durable::{DurableState, Recover};
+use crate::saga::{Cell, Entry, Orchestrator};
 
 /// A machine with a canonical log.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,13 +2,14 @@
 
 use alloc::vec::Vec;
 
-use super::attempts::AfterFailure;
-use super::progress::Saga;
-use super::{
-    Action, Attempt, Call, Cause, Definition, Event, IdempotencyKey, Message, Notice, Orchestrator, Payload,
-    SagaId, Step, StepId, Timer,
-};
+use crate::Payload;
 use crate::machine::Context;
+use crate::saga::attempts::AfterFailure;
+use crate::saga::progress::Saga;
+use crate::saga::{
+    Action, Attempt, Call, Cause, Definition, Event, IdempotencyKey, Message, Notice, Orchestrator, SagaId,
+    Step, StepId, Timer,
+};
 use crate::time::Delay;
 
 impl<D: Payload> Orchestrator<D> {

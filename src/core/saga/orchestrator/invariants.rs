@@ -1,7 +1,8 @@
 //! The invariants of one orchestrator, as far as its own state shows them.
 
-use super::progress::Saga;
-use super::{Orchestrator, Payload, SagaId};
+use crate::Payload;
+use crate::saga::progress::Saga;
+use crate::saga::{Orchestrator, SagaId};
 
 impl<D: Payload> Orchestrator<D> {
     /// Checks the orchestrator's own invariants.

@@ -1,10 +1,10 @@
 //! Permutes node ids, for symmetry reduction in model checkers: see [`Permute`].
 
-use super::{
+use crate::id::{Permutation, Permute, no_nodes_inside};
+use crate::saga::{
     Action, Cause, DefinitionId, End, Entry, Epoch, Event, Orchestrator, Outcome, Rejection, RequestRefusal,
     Resolution, SagaId, SagaState, StepId, TaskId, Timer, Version,
 };
-use crate::id::{Permutation, Permute, no_nodes_inside};
 
 no_nodes_inside!(Action, Cause, End, Event, Outcome, RequestRefusal, Rejection, Resolution, Timer);
 no_nodes_inside!(DefinitionId, Epoch, SagaId, StepId, TaskId, Version);

@@ -8,15 +8,16 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-use super::config::find_unchanged;
-use super::progress::Saga;
 use super::table::SagaTable;
-use super::{Epoch, Event, Member, Orchestrator, Payload, SagaId, SagaState};
+use crate::Payload;
 use crate::durable::{
     DurableState, IDENTITY, Identity, Image, JOURNAL, Record, Recover, RecoverError, read_cell, replay,
 };
 use crate::id::CellId;
 use crate::machine::Context;
+use crate::saga::config::find_unchanged;
+use crate::saga::progress::Saga;
+use crate::saga::{Epoch, Event, Member, Orchestrator, SagaId, SagaState};
 
 /// The cell of the epoch.
 pub const EPOCH: CellId = CellId(1);
@@ -137,7 +138,7 @@ impl<D: Payload> Orchestrator<D> {
 }
 
 impl<D: Payload> Recover for Orchestrator<D> {
-    /// `applied` is ignored: the application reports each processed end by [`Request::Forget`](super::Request::Forget).
+    /// `applied` is ignored: the application reports each processed end by [`Request::Forget`](crate::saga::Request::Forget).
     fn recover(
         member: Member,
         stored: &(impl DurableState<Cell, Entry<D>> + ?Sized),

@@ -5,17 +5,17 @@
 
 use alloc::boxed::Box;
 
-use super::config::find;
-use super::progress::Saga;
-use super::{
-    Action, Call, Cause, DefinitionId, Entry, Epoch, Event, FORGOTTEN, IdempotencyKey, Kind, Message, Notice,
-    Orchestrator, Payload, Request, RequestRefusal, Resolution, SagaId, SagaState, StepId, TaskId, Timer,
-    Version,
-};
+use crate::Payload;
 use crate::durable::Record;
 use crate::id::{NodeId, RequestId};
 use crate::machine::room::{payload_bytes, payload_room};
 use crate::machine::{Context, Machine};
+use crate::saga::config::find;
+use crate::saga::progress::Saga;
+use crate::saga::{
+    Action, Call, Cause, DefinitionId, Entry, Epoch, Event, FORGOTTEN, IdempotencyKey, Kind, Message, Notice,
+    Orchestrator, Request, RequestRefusal, Resolution, SagaId, SagaState, StepId, TaskId, Timer, Version,
+};
 use crate::time::Delay;
 
 impl<D: Payload> Orchestrator<D> {
@@ -151,7 +151,7 @@ impl<D: Payload> Orchestrator<D> {
         // could begin a new saga with the same id, and services would take its calls for duplicates.
         if self.highest_forgotten.is_none_or(|upto| upto < saga) {
             self.highest_forgotten = Some(saga);
-            cx.persist(Record::Put { cell: FORGOTTEN, value: super::Cell::Forgotten(saga) });
+            cx.persist(Record::Put { cell: FORGOTTEN, value: crate::saga::Cell::Forgotten(saga) });
         }
         self.journal.release(self.sagas.remove(&saga).map(|saga| saga.log_index));
         self.journal.append_event(Entry::Forgotten { saga }, cx);
@@ -163,7 +163,7 @@ impl<D: Payload> Orchestrator<D> {
 /// Checks that the input of a new saga is within `max_input_bytes`, and that it fits into a message. `trial`
 /// builds a sample message around the input, to measure its size. It is `None` if all steps run at this node,
 /// so that the input is never sent.
-pub(super) fn check_input<D: Payload, Mc: Machine>(
+pub(in crate::saga) fn check_input<D: Payload, Mc: Machine>(
     input: &D,
     max_input_bytes: usize,
     trial: Option<impl Fn(D) -> Mc::Message>,

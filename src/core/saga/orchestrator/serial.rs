@@ -6,9 +6,13 @@ use alloc::vec::Vec;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::attempts::Attempts;
-use super::progress::Saga;
-use super::{Config, Epoch, Journal, NodeId, Orchestrator, Payload, SagaId, SagaState, Shared};
+use crate::Payload;
+use crate::durable::Journal;
+use crate::id::NodeId;
+use crate::saga::attempts::Attempts;
+use crate::saga::progress::Saga;
+use crate::saga::{Config, Epoch, Orchestrator, SagaId, SagaState};
+use crate::shared::Shared;
 
 /// The serialized fields of an [`Orchestrator`]. The map of sagas becomes a list, so that duplicates are detected.
 #[derive(Serialize, Deserialize)]

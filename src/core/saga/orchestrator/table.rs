@@ -12,7 +12,7 @@ use core::hash::{Hash, Hasher};
 use core::mem;
 use core::ops::RangeBounds;
 
-use super::SagaId;
+use crate::saga::SagaId;
 
 #[derive(Clone)]
 pub(super) struct SagaTable<S> {

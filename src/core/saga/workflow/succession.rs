@@ -1,4 +1,4 @@
-//! Support for a change of leader, used by `saga_on_raft/gateway`. Before a leadership transfer, the gateway
+//! Support for a change of leader, used by `on_raft/saga/adapter`. Before a leadership transfer, the gateway
 //! tells the engine to *hold* new calls, so that running ones can finish. After an election, it tells the
 //! engine to *spare* calls that the election interrupted, so that they do not count towards `max_restarts`.
 //!

@@ -18,7 +18,7 @@
 //!
 //! [`docs/systems/coordination.md`]: ../../quorate/manual/coordination/index.html
 
-pub(crate) mod client;
+pub(crate) mod adapter;
 mod error;
 mod fence;
 mod holder;

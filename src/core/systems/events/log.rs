@@ -7,10 +7,10 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::adapter::{Changes, ChangesQuery};
 use super::broker::{
     Broker, BrokerAnswer, BrokerCommand, BrokerPart, BrokerQuery, BrokerResponse, MessageId,
 };
-use super::client::{Changes, ChangesQuery};
 use super::store::{Paging, Store, StorePart};
 use super::{Append, Appended, EventError, EventLimits, EventPosition, Scan, StreamVersion};
 use crate::raft::Index;

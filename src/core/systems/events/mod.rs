@@ -46,14 +46,14 @@
 // | `store/event.rs`, `store/error.rs` | events, appends, limits and errors |
 // | `store/ids.rs` | deduplication by event id |
 // | `store/page.rs`, `store/scan.rs` | history on disk: its format, and reads |
-// | `client.rs` | the clients that the driver runs: cursors, producers, consumers, wake-ups |
+// | `adapter.rs` | the clients that the driver runs: cursors, producers, consumers, wake-ups |
 // | `aggregate` | commands that are decided on the fold of a stream |
 // | `projection`, `window` | read models with a checkpoint; windows over event time |
 // | `outbox`, `inbox` | messages from and to your own database |
 
+pub(crate) mod adapter;
 pub mod aggregate;
 pub mod broker;
-pub(crate) mod client;
 pub mod inbox;
 mod log;
 pub mod outbox;

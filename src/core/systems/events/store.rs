@@ -27,7 +27,7 @@ use core::mem;
 use serde::{Deserialize, Serialize};
 use serde_bytes::{ByteBuf, Bytes};
 
-use super::client::Changes;
+use super::adapter::Changes;
 use crate::raft::Index;
 use ids::{IdWindow, Receipt};
 use page::Batch;

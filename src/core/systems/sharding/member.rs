@@ -283,7 +283,7 @@ impl Member {
     }
 
     /// Like `step`, for a recovery that imports the shard of a completed move a second time (see
-    /// `node/rescue.rs`).
+    /// `src/core/systems/sharding/adapter/rescue.rs`).
     ///
     /// An import normally copies two things: a *scan* of all keys in the range, and the source's *journal* of
     /// the keys that were written meanwhile (see `source.rs`). It finishes with a chunk that the source marks

@@ -142,8 +142,9 @@
 // | `mover.rs`, `step.rs` | the order of a move, and its messages |
 // | `router.rs` | the client's side |
 // | `gate.rs` | which senders belong to the cluster |
-// | `node.rs` | the decisions of a node of `driver::sharding` |
+// | `adapter.rs` | the decisions of a node of `driver::sharding` |
 
+pub(crate) mod adapter;
 mod api;
 mod apply;
 pub(crate) mod arrival;
@@ -156,7 +157,6 @@ mod layout;
 mod map;
 mod member;
 mod mover;
-pub(crate) mod node;
 mod planner;
 mod ranges;
 mod router;

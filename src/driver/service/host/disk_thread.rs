@@ -300,7 +300,7 @@ impl DiskThread {
     }
 
     /// Periodically updates each group's share of the disk and of the log cache, and whether its proposals
-    /// are paced. See the core's `replicated/sharing.rs`.
+    /// are paced. See the core's `replicated/adapter/sharing.rs`.
     fn survey(&mut self) {
         let running = self.core.groups.running();
         self.surveyed = Stopwatch::start();

@@ -7,13 +7,13 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{GroupNotice, SharedHost, Verdict};
-use crate::commit::hosted::{
+use crate::commit::adapter::{
     self, AfterReport, Answer, Call, CallFailure, CallLimits, CallSuccess, Error, Event, Owner, Roster, Slot,
     Stored,
 };
 use crate::commit::{self, TxId, coordinator};
 use crate::id::{LogId, NodeId, RequestId};
-use crate::on_raft::{self, forwarding::Attempt};
+use crate::on_raft::{self, adapter::forwarding::Attempt};
 use crate::raft::MemberChange;
 
 /// Work that is already encoded, in any [`Encoding`](crate::wire::Encoding). The log holds it as bytes
@@ -95,7 +95,7 @@ pub enum Progress {
     Reported(AfterReport),
 }
 
-/// Something that the driver must do. It handles the notices in order. See [`hosted::Action`] for their
+/// Something that the driver must do. It handles the notices in order. See [`adapter::Action`] for their
 /// meaning.
 #[derive(Debug)]
 pub enum Notice {
@@ -122,7 +122,7 @@ pub enum Notice {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Timer {
-    Group(on_raft::Timer<hosted::Timer<coordinator::Timer>>),
+    Group(on_raft::Timer<adapter::Timer<coordinator::Timer>>),
     Tick,
 }
 

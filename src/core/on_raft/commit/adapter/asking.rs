@@ -13,11 +13,11 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{Notice, PeerMessage, Question, Replica, Stop, Verdict};
+use crate::commit::adapter::{Answer, Error, Stored, Work};
 use crate::commit::coordinator::Refusal;
-use crate::commit::hosted::{Answer, Error, Stored, Work};
 use crate::id::{NodeId, RequestId};
 use crate::machine::Context;
-use crate::on_raft::forwarding::{Attempt, Expiry, Forwarder, PendingRequest, Target};
+use crate::on_raft::adapter::forwarding::{Attempt, Expiry, Forwarder, PendingRequest, Target};
 use crate::time::Time;
 
 /// How much longer an accepted request waits for its answer once its leader is replaced or unknown. A leader

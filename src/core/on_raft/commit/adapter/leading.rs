@@ -8,10 +8,10 @@ use alloc::vec::Vec;
 use super::asking::Caller;
 use super::{LeaderEpoch, Notice, Packed, Progress, Question, Replica, Stop};
 use crate::commit::Vote;
-use crate::commit::coordinator::{self, Refusal};
-use crate::commit::hosted::{
+use crate::commit::adapter::{
     self, Action, Call, CallSuccess, Dispatcher, Error, Event, Owner, Request, Roster, Slot, Work,
 };
+use crate::commit::coordinator::{self, Refusal};
 use crate::id::{NodeId, RequestId};
 use crate::machine::Context;
 use crate::time::Time;
@@ -121,7 +121,7 @@ impl<W: Work> Replica<W> {
         }
     }
 
-    pub(super) fn on_host_notice(&mut self, notice: hosted::Notice<Packed>, cx: &mut impl Context<Self>) {
+    pub(super) fn on_host_notice(&mut self, notice: adapter::Notice<Packed>, cx: &mut impl Context<Self>) {
         let now = cx.now();
         self.dispatch(|dispatcher, out| dispatcher.on_notice(notice, now, out), cx);
     }
@@ -134,7 +134,7 @@ impl<W: Work> Replica<W> {
 
         if let Request::Coordinator(Begin { id, .. } | BeginInOrder { id, .. }) = request {
             let refused = coordinator::Notice::Refused { id, reason: Refusal::Full };
-            self.on_host_notice(hosted::Notice::Coordinator(refused), cx);
+            self.on_host_notice(adapter::Notice::Coordinator(refused), cx);
             return true;
         }
         if let Some(leading) = &mut self.leading {

@@ -4,7 +4,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::{HostedConfig, Packed};
-use crate::commit::hosted::{AdapterCell, Catalog, Host, Notice, Request, Stored};
+use crate::commit::adapter::{AdapterCell, Catalog, Host, Notice, Request, Stored};
 use crate::commit::{Coordinator, coordinator, participant};
 use crate::durable::{DurableState, Image, Recover, RecoverError};
 use crate::id::{CellId, LogId};

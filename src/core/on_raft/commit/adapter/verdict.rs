@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use crate::commit::hosted::{Answer, CallFailure, Error, Status};
+use crate::commit::adapter::{Answer, CallFailure, Error, Status};
 use crate::commit::{Outcome, TxId, coordinator};
 
 /// The serializable form of an [`Answer`] or an [`Error`]. A resource's error is reduced to its text.

@@ -1,7 +1,7 @@
-//! A leader that cannot reach a shared resource answers its callers, and then [yields](crate::on_raft::yielding).
+//! A leader that cannot reach a shared resource answers its callers, and then [yields](crate::on_raft::adapter::yielding).
 
 use super::Replica;
-use crate::commit::hosted::{Slot, Work};
+use crate::commit::adapter::{Slot, Work};
 use crate::id::NodeId;
 use crate::time::Time;
 

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{NodeId, RequestId};
 use crate::machine::Never;
-use crate::on_raft::forwarding::Attempt;
+use crate::on_raft::adapter::forwarding::Attempt;
 use crate::on_raft::{self, ChangeOf, MessageOf};
 use crate::raft;
 use crate::saga::workflow::{self, Command, Engine, Refusal, WallTime, Workflow};

@@ -1,5 +1,5 @@
 //! A *hand-over* is a leadership transfer that takes care of the running calls. It happens on an operator's
-//! request (an *order*), or because the leader [yields](crate::on_raft::yielding): a step keeps failing here,
+//! request (an *order*), or because the leader [yields](crate::on_raft::adapter::yielding): a step keeps failing here,
 //! and may work from another node.
 //!
 //! **A hand-over never interrupts a step that runs at most once**, because the next leader could not retry
@@ -18,7 +18,7 @@ use core::time::Duration;
 use super::{Gateway, ReplicaNotice, Stop};
 use crate::id::{NodeId, RequestId};
 use crate::machine::{Context, Input, Release};
-use crate::on_raft::yielding::{PAUSE, YIELD};
+use crate::on_raft::adapter::yielding::{PAUSE, YIELD};
 use crate::on_raft::{self, Notice};
 use crate::raft::{self, Refusal, Term};
 use crate::saga::workflow::lanes::LaneId;

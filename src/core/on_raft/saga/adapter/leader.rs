@@ -9,7 +9,7 @@ use super::handover::Handover;
 use super::{Gateway, Message, ReplicaNotice, SagaCopy, Suspension, Verdict};
 use crate::id::{NodeId, RequestId};
 use crate::machine::{Context, Input};
-use crate::on_raft::forwarding::Attempt;
+use crate::on_raft::adapter::forwarding::Attempt;
 use crate::on_raft::{self, Notice};
 use crate::saga::workflow::{self, Command, Status, Workflow};
 use crate::wire::encoded_bytes;

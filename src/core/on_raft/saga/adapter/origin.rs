@@ -14,7 +14,7 @@ use core::ops::Bound::{Excluded, Unbounded};
 use super::{Failure, Fallback, Gateway, Message, Notice, SagaCopy, Stop, Submission, Verdict};
 use crate::id::{NodeId, RequestId};
 use crate::machine::Context;
-use crate::on_raft::forwarding::{Attempt, Expiry, PendingRequest, Target};
+use crate::on_raft::adapter::forwarding::{Attempt, Expiry, PendingRequest, Target};
 use crate::raft::Term;
 use crate::saga::SagaId;
 use crate::saga::workflow::{self, Command, Engine, Refusal, Workflow};

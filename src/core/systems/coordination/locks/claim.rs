@@ -47,7 +47,11 @@ impl Claim {
         Self::new(prefix_of(name.as_ref()), value.into(), Some(1))
     }
 
-    pub(in crate::coordination) fn new(prefix: Vec<u8>, value: Vec<u8>, permits: Option<u32>) -> Self {
+    pub(in crate::systems::coordination) fn new(
+        prefix: Vec<u8>,
+        value: Vec<u8>,
+        permits: Option<u32>,
+    ) -> Self {
         Self { terms: LeaseTerms::default(), waits: true, lease: None, level: 0, prefix, value, permits }
     }
 
@@ -104,12 +108,12 @@ impl Claim {
     }
 }
 
-pub(in crate::coordination) fn prefix_of(name: &[u8]) -> Vec<u8> {
+pub(in crate::systems::coordination) fn prefix_of(name: &[u8]) -> Vec<u8> {
     [name, b"/"].concat()
 }
 
 /// The entries directly below `prefix`. Deeper ones belong to other names.
-pub(in crate::coordination) fn children<'a>(
+pub(in crate::systems::coordination) fn children<'a>(
     prefix: &'a [u8],
     entries: impl IntoIterator<Item = &'a KeyValue>,
 ) -> impl Iterator<Item = &'a KeyValue> {

@@ -30,10 +30,10 @@ pub enum Interest {
 /// subscribers. The other lists in the answer are left empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ChangesQuery {
-    pub(in crate::events) since: Index,
-    pub(in crate::events) has_streams: bool,
-    pub(in crate::events) has_topics: bool,
-    pub(in crate::events) has_groups: bool,
+    pub(in crate::systems::events) since: Index,
+    pub(in crate::systems::events) has_streams: bool,
+    pub(in crate::systems::events) has_topics: bool,
+    pub(in crate::systems::events) has_groups: bool,
 }
 
 /// What a range of log entries has changed. A list is `None` if the state no longer remembers those changes,
@@ -51,10 +51,10 @@ pub struct Changes {
 impl Changes {
     /// The most items in one list. With more changes than this we wake every subscriber, since that cost is
     /// spread over so many changes.
-    pub(in crate::events) const MAX_ITEMS: usize = 1 << 14;
+    pub(in crate::systems::events) const MAX_ITEMS: usize = 1 << 14;
 
     /// Collects `items`, or returns `None` if there are more than `MAX_ITEMS`.
-    pub(in crate::events) fn list<T>(items: impl Iterator<Item = T>) -> Option<Vec<T>> {
+    pub(in crate::systems::events) fn list<T>(items: impl Iterator<Item = T>) -> Option<Vec<T>> {
         let items: Vec<_> = items.take(Self::MAX_ITEMS + 1).collect();
         (items.len() <= Self::MAX_ITEMS).then_some(items)
     }

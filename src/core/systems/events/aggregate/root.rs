@@ -151,7 +151,7 @@ impl<A: Aggregate> Root<A> {
 
     /// The result of a read, or of a command that produced no events: the root's current version and
     /// position.
-    pub(in crate::events) const fn unchanged(&self) -> Appended {
+    pub(in crate::systems::events) const fn unchanged(&self) -> Appended {
         Appended { version: self.folded.version, position: self.folded.position, is_repeat: false }
     }
 

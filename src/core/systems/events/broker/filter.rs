@@ -22,7 +22,7 @@ pub(super) fn check_topic(topic: &str) -> Result<(), BrokerError> {
     check_levels(topic, !topic.contains(WILDCARDS))
 }
 
-pub(in crate::events) fn check_filter(filter: &str) -> Result<(), BrokerError> {
+pub(in crate::systems::events) fn check_filter(filter: &str) -> Result<(), BrokerError> {
     let is_plain = |level: &str| level == "+" || !level.contains(WILDCARDS);
     check_levels(
         filter,
@@ -40,7 +40,7 @@ fn check_levels(name: &str, has_valid_wildcards: bool) -> Result<(), BrokerError
 /// subscribers whose filter ends at this node, and `children` holds the longer filters by their next level.
 /// Empty children are removed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(in crate::events) struct Filters<Id> {
+pub(in crate::systems::events) struct Filters<Id> {
     groups: BTreeSet<Id>,
     children: BTreeMap<String, Self>,
 }
@@ -52,12 +52,12 @@ impl<Id> Default for Filters<Id> {
 }
 
 impl<Id: Copy + Ord> Filters<Id> {
-    pub(in crate::events) fn insert(&mut self, filter: &str, group: Id) {
+    pub(in crate::systems::events) fn insert(&mut self, filter: &str, group: Id) {
         let leaf = filter.split('/').fold(self, |node, level| node.children.entry(level.into()).or_default());
         leaf.groups.insert(group);
     }
 
-    pub(in crate::events) fn remove(&mut self, filter: &str, group: Id) {
+    pub(in crate::systems::events) fn remove(&mut self, filter: &str, group: Id) {
         self.prune(filter.split('/'), group);
     }
 
@@ -75,7 +75,7 @@ impl<Id: Copy + Ord> Filters<Id> {
         self.groups.is_empty() && self.children.is_empty()
     }
 
-    pub(in crate::events) fn matching(&self, topic: &str) -> Vec<Id> {
+    pub(in crate::systems::events) fn matching(&self, topic: &str) -> Vec<Id> {
         let mut found = Vec::new();
         self.collect(topic.split('/'), !topic.starts_with('$'), &mut found);
         found

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::hash::{Hash, Hasher};
 
-use crate::events::client::Changes;
+use crate::events::adapter::Changes;
 use crate::raft::Index;
 
 /// A bounded list of recently changed groups. It is only a hint for the local node, not replicated state: no

@@ -12,7 +12,7 @@ use core::ops::Bound::{Excluded, Unbounded};
 use super::filter::Filters;
 use super::timers::millis;
 use super::{Broker, BrokerLimits, BrokerStatus, MessageId, TopicMessage, TopicPage, WORK};
-use crate::events::client::Changes;
+use crate::events::adapter::Changes;
 use crate::raft::Index;
 
 /// The estimated memory that one group's backlog needs for one message, apart from the shared content.

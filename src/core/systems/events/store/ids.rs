@@ -23,7 +23,7 @@ pub(super) struct IdWindow {
 /// What we remember about one append in order to answer a retry. `version` and `position` belong to its last
 /// event, and `index` is the log entry that applied it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(in crate::events) struct Receipt {
+pub(in crate::systems::events) struct Receipt {
     pub(super) stream: Arc<str>,
     pub(super) ids: SmallVec<EventId, 1>,
     pub(super) version: StreamVersion,

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{BackupCall, Briefing, Hindrance, NodeReport, Objection, Progress, Request};
 use crate::id::{GroupId, NodeId};
 use crate::raft::{self, Position, StoreId};
-use crate::replicated::parcel::Parcel;
+use crate::replicated::adapter::parcel::Parcel;
 use crate::replicated::{self, Cause, Encoded};
 use crate::sharding::gate::Standing;
 use crate::sharding::{

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Timing;
 use crate::id::{GroupId, NodeId};
-use crate::replicated::allowance::HostSpace;
+use crate::replicated::adapter::allowance::HostSpace;
 use crate::sharding::Epoch;
 use crate::time::Time;
 

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Hindrance, NodeReport, Timing};
 use crate::id::{GroupId, NodeId};
-use crate::replicated::allowance::HostSpace;
+use crate::replicated::adapter::allowance::HostSpace;
 use crate::sharding::{Goals, GroupInfo, Layout};
 
 /// The planner ignores a node's disk space while at least half of it is free, and the free space can hold

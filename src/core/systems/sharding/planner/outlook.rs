@@ -5,21 +5,21 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use crate::id::{GroupId, NodeId};
-use crate::replicated::allowance::HostSpace;
+use crate::replicated::adapter::allowance::HostSpace;
 use crate::sharding::{KeyRange, Shard};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(in crate::sharding) struct Outlook {
+pub(in crate::systems::sharding) struct Outlook {
     /// Nodes that keep their replicas but must not receive new ones, for example because they have just
     /// failed. While there are any, the planner only repairs and does not balance.
-    pub(in crate::sharding) avoided: BTreeSet<NodeId>,
+    pub(in crate::systems::sharding) avoided: BTreeSet<NodeId>,
     /// Groups that cannot take part in a move now, because they have no leader or have just given up a move,
     /// even if the layout shows a majority of their members as up.
-    pub(in crate::sharding) blocked: BTreeSet<GroupId>,
+    pub(in crate::systems::sharding) blocked: BTreeSet<GroupId>,
     /// The disk space of the nodes that may run short. A node that is not listed has enough.
-    pub(in crate::sharding) spaces: BTreeMap<NodeId, HostSpace>,
+    pub(in crate::systems::sharding) spaces: BTreeMap<NodeId, HostSpace>,
     /// Shards whose last move failed because of their own keys or values, the oldest failure first.
-    pub(in crate::sharding) deferred: Vec<KeyRange>,
+    pub(in crate::systems::sharding) deferred: Vec<KeyRange>,
 }
 
 /// Why a node would receive a shard.

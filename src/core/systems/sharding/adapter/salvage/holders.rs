@@ -129,7 +129,9 @@ impl Claims {
 
     /// For each previous owner that has not answered: its index in `sources`, and the move in which it gave
     /// its shard away.
-    pub(in crate::sharding::node) fn silent_sources(&self) -> impl Iterator<Item = (usize, MoveId)> {
+    pub(in crate::systems::sharding::adapter) fn silent_sources(
+        &self,
+    ) -> impl Iterator<Item = (usize, MoveId)> {
         let owners = self.previous_owners.iter();
         owners
             .filter(|(_, (owner, id))| self.silent.contains_key(&Holder::Source(*owner, *id)))
