@@ -12,7 +12,7 @@ require_number() {
     [[ $2 =~ ^[1-9][0-9]*$ ]] || refuse "$1 is '$2', but must be a number above 0"
 }
 
-# Prints each target with its families. A test compares the manifest with the registry in `models/src/targets.rs`.
+# Prints each target with its families. A test compares the manifest with the registry in `models/src/targets/mod.rs`.
 all_targets() {
     awk -F '"' '/^name = / { name = $2 } /^required-features = / { gsub(/.*\[|[]",]/, ""); print name, $0 }' "$FUZZ/Cargo.toml" | LC_ALL=C sort
 }

@@ -5,26 +5,24 @@
 #![allow(dead_code, unused_imports, unreachable_pub, reason = "the library uses the rest of these modules")]
 #![allow(unexpected_cfgs, reason = "the modules name features of the library")]
 
-mod breaker;
-mod canonical_log;
 mod commit;
 mod crdt;
-mod new_disk;
-mod plan;
 mod raft;
-mod refinement;
-mod request_id;
+mod resilience;
 mod saga;
-mod staged;
+mod support {
+    pub(crate) mod refinement;
+    pub(crate) mod staged;
+    pub(crate) mod user_search;
+    pub(crate) mod waivers;
+}
 mod targets {
     pub(crate) mod cluster;
 }
-mod user_search;
-mod waivers;
 
 use quorate_check::check::{Check, Level, Progress, Protocol, Report, RunOptions};
 
-use breaker::worlds::uncrashed;
+use resilience::breaker::{self, worlds::uncrashed};
 
 fn main() {
     println!("Stateright explores every state of these worlds, which run the shipped machines.\n");

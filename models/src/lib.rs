@@ -25,74 +25,54 @@
 //! | [`generated`] | generated runs with a reference, for the five headline families |
 //! | [`targets`] | the fuzz targets of all of them |
 #![warn(clippy::disallowed_methods, clippy::disallowed_types)]
-#[cfg(feature = "breaker")]
-pub mod breaker;
-#[cfg(any(feature = "choreography", feature = "saga"))]
-mod canonical_log;
-#[cfg(feature = "choreography")]
-pub mod choreography;
 #[cfg(feature = "commit")]
 pub mod commit;
-#[cfg(feature = "commit-on-raft")]
-pub mod commit_on_raft;
-#[cfg(feature = "coordination")]
-pub mod coordination;
 #[cfg(feature = "crdt")]
 pub mod crdt;
-#[cfg(any(feature = "commit-generated", feature = "commit-on-raft"))]
-mod encoded;
-#[cfg(feature = "events")]
-pub mod events;
 pub mod generated;
-#[cfg(feature = "leaderless")]
-pub mod leaderless;
-#[cfg(any(feature = "commit", feature = "paxos-commit", feature = "tcc"))]
-mod new_disk;
-#[cfg(feature = "paxos-commit")]
-pub mod paxos_commit;
-#[cfg(any(feature = "commit-on-raft", feature = "events", feature = "saga"))]
-mod plain;
-#[cfg(any(feature = "choreography", feature = "saga"))]
-pub mod plan;
-#[cfg(feature = "policy")]
-pub mod policy;
+#[cfg(all(feature = "commit", feature = "raft"))]
+mod on_raft;
 #[cfg(feature = "raft")]
 pub mod raft;
-#[cfg(any(feature = "commit", feature = "commit-on-raft", feature = "paxos-commit"))]
-mod refinement;
 #[cfg(feature = "replicated")]
 pub mod replicated;
-#[cfg(any(feature = "choreography", feature = "saga"))]
-mod request_id;
-#[cfg(feature = "routing")]
-pub mod routing;
-#[cfg(feature = "rpc")]
-pub mod rpc;
+#[cfg(feature = "resilience")]
+mod resilience;
 #[cfg(feature = "saga")]
 pub mod saga;
-#[cfg(feature = "sharding")]
-pub mod sharding;
-#[cfg(any(feature = "commit", feature = "saga"))]
-mod staged;
+mod support;
+mod systems;
 pub mod targets;
-#[cfg(feature = "tcc")]
-pub mod tcc;
-#[cfg(feature = "three-phase")]
-pub mod three_phase;
-#[cfg(any(feature = "raft", feature = "saga"))]
-mod user_search;
-#[cfg(any(feature = "commit-on-raft", feature = "paxos-commit", feature = "tcc"))]
-mod votes;
-mod waivers;
 
 use quorate_check::cli::Registry;
 
+// Each protocol is at the root, under the name that it has on the command line.
+#[cfg(feature = "commit")]
+pub use commit::{paxos as paxos_commit, tcc, three_phase};
 #[cfg(feature = "coordination")]
 pub use coordination::{ids, jobs, keyspace, locks};
 #[cfg(feature = "events")]
 pub use events::{aggregate, broker, outbox, projection, store as event_store};
+#[cfg(all(feature = "commit", feature = "raft"))]
+pub use on_raft::commit as commit_on_raft;
+#[cfg(feature = "resilience")]
+pub use resilience::{breaker, policy};
 #[cfg(feature = "routing")]
 pub use routing::{balancer, flights, health};
+#[cfg(feature = "saga")]
+pub use saga::{choreography, plan};
+#[cfg(feature = "coordination")]
+pub use systems::coordination;
+#[cfg(feature = "events")]
+pub use systems::events;
+#[cfg(feature = "leaderless")]
+pub use systems::leaderless;
+#[cfg(feature = "routing")]
+pub use systems::routing;
+#[cfg(feature = "rpc")]
+pub use systems::rpc;
+#[cfg(feature = "sharding")]
+pub use systems::sharding;
 
 /// The protocols that `cargo verify` checks: all whose features are enabled.
 ///
@@ -108,21 +88,21 @@ pub fn registry() -> Registry {
         replicated::protocol().cross_checked("forward-restart"),
         #[cfg(feature = "commit")]
         commit::protocol().cross_checked("cancels"),
-        #[cfg(feature = "commit-on-raft")]
+        #[cfg(all(feature = "commit", feature = "raft"))]
         commit_on_raft::protocol().cross_checked("transaction-ids"),
-        #[cfg(feature = "paxos-commit")]
+        #[cfg(feature = "commit")]
         paxos_commit::protocol().cross_checked("votes"),
-        #[cfg(feature = "tcc")]
+        #[cfg(feature = "commit")]
         tcc::protocol().cross_checked("failing"),
-        #[cfg(feature = "three-phase")]
+        #[cfg(feature = "commit")]
         three_phase::protocol().cross_checked("synchronous"),
         #[cfg(feature = "saga")]
         saga::protocol().cross_checked("versions"),
-        #[cfg(feature = "choreography")]
+        #[cfg(feature = "saga")]
         choreography::protocol().cross_checked("deadline"),
-        #[cfg(feature = "breaker")]
+        #[cfg(feature = "resilience")]
         breaker::protocol().cross_checked("window"),
-        #[cfg(feature = "policy")]
+        #[cfg(feature = "resilience")]
         policy::protocol().cross_checked("hedged"),
         #[cfg(feature = "crdt")]
         crdt::protocol().cross_checked("two-replicas"),
@@ -130,11 +110,11 @@ pub fn registry() -> Registry {
         rpc::protocol().cross_checked("restarts"),
         #[cfg(feature = "leaderless")]
         leaderless::protocol().cross_checked("crashes"),
-        #[cfg(feature = "balancer")]
+        #[cfg(feature = "routing")]
         balancer::protocol().cross_checked("updates"),
-        #[cfg(feature = "health")]
+        #[cfg(feature = "routing")]
         health::protocol().cross_checked("ceiling"),
-        #[cfg(feature = "flights")]
+        #[cfg(feature = "routing")]
         flights::protocol().cross_checked("hand-over"),
         #[cfg(feature = "coordination")]
         keyspace::protocol().cross_checked("faults"),
@@ -160,7 +140,23 @@ pub fn registry() -> Registry {
     let mut registry = Registry::new("cargo verify", protocols);
     registry.test_path = "quorate_models::{}::protocol()";
     registry.mutants.marker_file = "src/core/lib.rs".into();
+    registry.mutants.features_of = features_of;
     registry
+}
+
+/// The features of this package that build the checks of `protocol`.
+fn features_of(protocol: &str) -> String {
+    let features = match protocol {
+        "paxos-commit" | "tcc" | "three-phase" => "commit",
+        "commit-on-raft" => "commit,raft",
+        "choreography" => "saga",
+        "breaker" | "policy" => "resilience",
+        "balancer" | "flights" | "health" => "routing",
+        "ids" | "jobs" | "keyspace" | "locks" => "coordination",
+        "aggregate" | "broker" | "event-store" | "outbox" | "projection" => "events",
+        other => other,
+    };
+    features.replace("-generated", ",generated")
 }
 
 /// Compiles and runs the code of the guide. `tests/examples.rs` compares what the guide quotes from the

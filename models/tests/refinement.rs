@@ -13,7 +13,7 @@ use quorate_models::commit::properties::REFINES;
 use quorate_models::commit_on_raft::CommitOnRaftSpec;
 use quorate_models::paxos_commit::PaxosCommitSpec;
 
-#[path = "../src/refinement/transaction_commit.rs"]
+#[path = "../src/support/refinement/transaction_commit.rs"]
 mod transaction_commit;
 
 use transaction_commit::{Manager, State, leads_to, steps_of};

@@ -1,7 +1,7 @@
 //! A model checker for distributed protocols that are written as sans-IO state machines
 //! ([`quorate::machine::Machine`]): those of quorate and your own.
 //!
-//! A [`World`](world::World) runs the same machines and the same ledger as production, with a simulated
+//! A [`World`](model/world::World) runs the same machines and the same ledger as production, with a simulated
 //! network, disks, crashes and operators' mistakes. It can be explored in four ways: exhaustive state-space
 //! search, deterministic simulation with fault injection, random walks in property tests, and fuzzing. A
 //! failing run is a trace, which can be replayed, minimised, drawn and kept as a regression test.
@@ -36,11 +36,6 @@
 #![warn(clippy::disallowed_methods, clippy::disallowed_types)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-pub mod actor;
-mod assertion;
-mod basics;
-mod cache;
-pub mod check;
 #[cfg(feature = "cli")]
 pub mod cli;
 /// Without the feature `cli`, this module still exports the types that register protocols.
@@ -48,46 +43,27 @@ pub mod cli;
 pub mod cli {
     pub use crate::registry::{MutantConfig, Registry};
 }
-pub mod counterexample;
-pub mod coverage;
-pub mod crdt;
-mod cross_checked;
-pub mod draw;
-#[cfg(feature = "state-machine")]
-mod encoding_properties;
-mod engine;
-mod erased;
-pub mod explore;
-mod fairness;
-pub mod fuzz;
-mod gaps;
-mod ghost_state;
-pub mod hash;
-pub mod history;
-pub mod liveness;
-pub mod network;
-pub mod node;
-mod numbering;
-mod numbers;
-mod panics;
-mod per_thread;
-pub mod planted;
+mod engines;
+mod entry;
+mod model;
 pub mod prelude;
-mod quiet;
-mod registry;
-mod replay;
-mod report;
-mod scope_summary;
-pub mod simulate;
-pub mod spec;
+mod running;
+mod util;
+
+// The folders only group the source by layer. Users and the other modules name what is in them from the root.
+pub use engines::{actor, crdt, explore, fuzz, history, liveness, simulate, walk};
 #[cfg(feature = "state-machine")]
-pub mod state_machine;
-pub mod symmetry;
-pub mod trace;
-mod usage;
-pub mod walk;
-mod whole_spec;
-pub mod world;
+pub use entry::state_machine;
+pub use entry::{check, trace};
+use entry::{registry, whole_spec};
+pub use model::{coverage, network, node, spec, symmetry, world};
+use model::{fairness, ghost_state};
+use running::{assertion, cross_checked, engine, erased, gaps, numbering, replay, report, scope_summary};
+pub use running::{counterexample, draw};
+#[cfg(feature = "state-machine")]
+use util::encoding_properties;
+use util::{basics, cache, numbers, panics, per_thread, quiet, usage};
+pub use util::{hash, planted};
 
 pub use fuzz::seeded::{WalkSummary, assert_walks_hold};
 pub use stateright;

@@ -14,9 +14,9 @@ mod tcc;
 mod timeouts;
 mod two_phase;
 
-use super::generator::Generator;
+use crate::generated::generator::Generator;
 
-pub(super) const GENERATORS: &[Generator] = &[
+pub(crate) const GENERATORS: &[Generator] = &[
     two_phase::OUTCOMES,
     timeouts::PERIODS,
     paxos::OUTCOMES,

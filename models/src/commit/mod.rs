@@ -22,8 +22,11 @@
 mod application;
 mod coverage;
 pub mod fuzz;
+#[cfg(feature = "generated")]
+pub(crate) mod generated;
 mod history;
 pub mod liveness;
+pub(crate) mod new_disk;
 mod observe;
 pub mod properties;
 mod recovery;
@@ -35,6 +38,16 @@ mod spec;
 pub mod turns;
 pub mod ways_out;
 pub(crate) mod worlds;
+
+// `cargo run` compiles this folder without any feature, and so leaves these out.
+#[cfg(feature = "commit")]
+pub mod paxos;
+#[cfg(feature = "commit")]
+pub mod tcc;
+#[cfg(feature = "commit")]
+pub mod three_phase;
+#[cfg(feature = "commit")]
+pub(crate) mod votes;
 
 pub use history::{
     ApplicationState, History, Instruction, Leftover, ParticipantHistory, TransactionHistory, WriteOffHistory,

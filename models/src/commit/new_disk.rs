@@ -20,7 +20,7 @@ use quorate::machine::{Effect, Input, Machine, Recorder};
 use quorate::time::Time;
 use serde::{Deserialize, Serialize};
 
-use crate::waivers;
+use crate::support::waivers;
 use quorate_check::check::{Level, by_level};
 use quorate_check::node::ImageOf;
 use quorate_check::spec::{
@@ -29,9 +29,9 @@ use quorate_check::spec::{
 };
 use quorate_check::world::{FoundState, Limits, Mistake, World};
 
-#[cfg(feature = "paxos-commit")]
+#[cfg(feature = "commit")]
 pub(crate) use protocols::PaxosCommit;
-#[cfg(feature = "tcc")]
+#[cfg(feature = "commit")]
 pub(crate) use protocols::Tcc;
 #[allow(unused_imports, reason = "`first.rs` needs this, and has no feature `commit`")]
 pub(crate) use protocols::TwoPhase;

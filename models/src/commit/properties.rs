@@ -13,7 +13,7 @@ use super::{CommitSpec, History, Message};
 use quorate_check::spec::{Event, Observation, Property};
 use quorate_check::world::World;
 
-pub use crate::refinement::REFINES;
+pub use crate::support::refinement::REFINES;
 
 /// All nodes report the same outcome of a transaction, also across crashes.
 pub const AGREEMENT: &str = "agreement";
@@ -88,7 +88,7 @@ pub(super) fn all(spec: &CommitSpec) -> Vec<Property<CommitSpec>> {
     }
     all.extend(super::ways_out::properties(spec));
     all.extend(super::turns::properties(spec));
-    all.extend(crate::refinement::property(spec));
+    all.extend(crate::support::refinement::property(spec));
     all.extend(expected(spec));
     all
 }

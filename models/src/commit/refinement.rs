@@ -7,7 +7,7 @@ use quorate::id::NodeId;
 use quorate_check::spec::{CellOf, EntryOf};
 
 use super::{CommitSpec, History, Node, Participant, Work};
-use crate::refinement::Refinement;
+use crate::support::refinement::Refinement;
 
 impl Refinement for CommitSpec {
     type Work = Work;

@@ -24,8 +24,8 @@ use quorate::time::Time;
 use serde::{Deserialize, Serialize};
 
 use super::Coordinator;
-use crate::staged::{Act, Staged};
-use crate::waivers;
+use crate::support::staged::{Act, Staged};
+use crate::support::waivers;
 use quorate_check::check::{Protocol, by_level};
 use quorate_check::node::ImageOf;
 use quorate_check::spec::{Event, Observation, Property, Spec, TimerOf, Waiver, ensure};

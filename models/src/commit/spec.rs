@@ -13,7 +13,7 @@ use super::liveness;
 use super::{
     Coordinator, History, Message, Node, Participant, application, observe, properties, render, ways_out,
 };
-use crate::{refinement, waivers};
+use crate::support::{refinement, waivers};
 use quorate_check::check::Bounds;
 use quorate_check::coverage::Vocabulary;
 use quorate_check::hash::fingerprint;

@@ -37,12 +37,12 @@ use quorate::wire;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::dice::Dice;
-use super::generator::{Generator, Run};
-use super::inputs::record;
+use crate::generated::dice::Dice;
+use crate::generated::generator::{Generator, Run};
+use crate::generated::inputs::record;
 use network::{ID, Network, encoded};
 
-pub(super) const GENERATORS: &[Generator] = &[
+pub(crate) const GENERATORS: &[Generator] = &[
     mixed::STATES,
     mixed::CLUSTERS,
     transfers::LINKS,

@@ -24,6 +24,8 @@
 mod check;
 mod compactions;
 pub mod fuzz;
+#[cfg(feature = "generated")]
+pub(crate) mod generated;
 pub(crate) mod indexed;
 mod lists;
 pub mod properties;

@@ -16,7 +16,7 @@ use serde_json::{Value, from_value, json};
 
 use super::properties::{self, History};
 use super::{Op, Store};
-use crate::waivers;
+use crate::support::waivers;
 use quorate_check::liveness::{Fairness, LeadsTo};
 use quorate_check::node::ImageOf;
 use quorate_check::simulate::to_usize;

@@ -28,16 +28,16 @@ thread_local! {
 }
 
 /// A seeded run, and what it shows.
-pub(super) struct Generator {
+pub(crate) struct Generator {
     /// The property that a failed assertion of `run` violates.
-    pub(super) claim: &'static str,
+    pub(crate) claim: &'static str,
     /// The states that a hundred seeds must reach, so that the claim is not vacuous. `run` reports each with [`Run::reach`].
-    pub(super) must_reach: &'static [&'static str],
-    pub(super) run: fn(&mut Run),
+    pub(crate) must_reach: &'static [&'static str],
+    pub(crate) run: fn(&mut Run),
 }
 
 /// The seed of one run, and what the run has done so far.
-pub(super) struct Run {
+pub(crate) struct Run {
     dice: Dice,
     events: u64,
     reached: Vec<&'static str>,
@@ -45,17 +45,17 @@ pub(super) struct Run {
 
 impl Run {
     /// Dice that follow from the seed. Each call returns other ones.
-    pub(super) fn dice(&mut self) -> Dice {
+    pub(crate) fn dice(&mut self) -> Dice {
         self.dice.fork()
     }
 
     /// Counts operations or faults that the generator has drawn.
-    pub(super) const fn count_events(&mut self, count: u64) {
+    pub(crate) const fn count_events(&mut self, count: u64) {
         self.events += count;
     }
 
     /// Reports a state of [`Generator::must_reach`].
-    pub(super) fn reach(&mut self, state: &'static str) {
+    pub(crate) fn reach(&mut self, state: &'static str) {
         if !self.reached.contains(&state) {
             self.reached.push(state);
         }
@@ -63,7 +63,7 @@ impl Run {
 }
 
 /// A protocol without worlds. Each seed of its simulation runs all of `generators`.
-pub(super) fn protocol(name: &'static str, generators: &'static [Generator]) -> Protocol {
+pub(crate) fn protocol(name: &'static str, generators: &'static [Generator]) -> Protocol {
     let simulation: Box<dyn Simulation> = Box::new(Generators(generators));
     Protocol {
         simulation: Some(simulation),

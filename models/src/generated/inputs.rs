@@ -16,7 +16,7 @@ thread_local! {
 
 /// Records the variant of `input`, which must be a public enum of the core with a derived `Debug`. Once one
 /// variant of an enum is recorded, the test demands all of them.
-pub(super) fn record<T: Debug>(input: &T) {
+pub(crate) fn record<T: Debug>(input: &T) {
     RECORDED.with_borrow_mut(|recorded| {
         let Some(recorded) = recorded else { return };
         let path = type_name::<T>().trim_start_matches('&').split('<').next().unwrap_or_default();

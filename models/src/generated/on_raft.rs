@@ -7,7 +7,7 @@ use quorate::on_raft::Member;
 use super::dice::Dice;
 
 /// Draws the options for one start of a replica.
-pub(super) fn vary<F>(member: &mut Member<F>, dice: &mut Dice) {
+pub(crate) fn vary<F>(member: &mut Member<F>, dice: &mut Dice) {
     member.max_pending_steps = dice.pick(&[4, 1024, 1024]);
     member.compact_after_bytes = dice.pick(&[300, 4000, 4000]);
     let raft = Arc::make_mut(&mut member.raft.config);

@@ -7,7 +7,7 @@ use quorate_check::explore::WorldCheck;
 use quorate_check::world::Limits;
 
 use super::{Application, NoApplication, RaftSpec};
-use crate::user_search::UserSearch;
+use crate::support::user_search::UserSearch;
 
 /// A test of a configuration of Raft: it must be valid, elect leaders, commit a command, and satisfy all safety properties.
 ///

@@ -83,7 +83,7 @@ pub(crate) mod worlds;
 pub use application::{Application, NoApplication};
 pub use check::ConfigCheck;
 pub use history::{CommittedEntry, History, NodeSet};
-#[cfg(any(feature = "commit-on-raft", feature = "replicated"))]
+#[cfg(any(all(feature = "commit", feature = "raft"), feature = "replicated"))]
 pub(crate) use late_replies::{is_stale_reply, lose_spare_vote};
 pub use read_worlds::Call;
 pub use spec::{Expect, RaftSpec};

@@ -21,7 +21,7 @@ use super::{
     member_properties, members, mistakes, outages, properties, reads, snapshots,
 };
 use super::{application::has_state, render};
-use crate::waivers;
+use crate::support::waivers;
 use quorate_check::check::Bounds;
 use quorate_check::coverage::Vocabulary;
 use quorate_check::hash::fingerprint;

@@ -12,7 +12,7 @@
 // | `disk/healing.rs` | a run without faults from any state |
 // | `disk/worlds.rs` | all worlds, and the bounds of each |
 //
-// `generated/replicated/disk.rs` and `tests/core/replicated/disk.rs` include the first six.
+// `replicated/generated/disk.rs` and `tests/core/replicated/disk.rs` include the first six.
 
 mod database;
 mod healing;

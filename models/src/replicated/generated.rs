@@ -41,10 +41,10 @@ use std::time::Duration;
 
 use quorate::{durable, raft, replicated};
 
-use super::generator::Generator;
+use crate::generated::generator::Generator;
 use tally::{Command, Summary, Tally};
 
-pub(super) const GENERATORS: &[Generator] = &[
+pub(crate) const GENERATORS: &[Generator] = &[
     workload::ANSWERS,
     workload::SESSIONS,
     leadership::LEADERSHIP,

@@ -17,6 +17,8 @@ mod caller;
 mod counter;
 mod disk;
 pub mod fuzz;
+#[cfg(feature = "generated")]
+pub(crate) mod generated;
 mod operating;
 mod properties;
 mod remote;

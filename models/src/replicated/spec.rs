@@ -15,7 +15,7 @@ use super::properties::{self, Goal};
 use super::remote::RemoteScript;
 use super::{History, Increment, Node, Request};
 use crate::raft::{is_stale_reply, lose_spare_vote};
-use crate::waivers;
+use crate::support::waivers;
 use quorate::internal::replicated::{ASK_LEVEL, defer_catching_up};
 use quorate_check::check::Bounds;
 use quorate_check::node::{Frozen, ImageOf};

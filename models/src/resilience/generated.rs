@@ -14,11 +14,11 @@ mod queues;
 mod reference;
 mod retries;
 
-use super::dice::Dice;
-use super::generator::{Generator, Run};
-use super::inputs::record;
+use crate::generated::dice::Dice;
+use crate::generated::generator::{Generator, Run};
+use crate::generated::inputs::record;
 
-pub(super) const GENERATORS: &[Generator] = &[
+pub(crate) const GENERATORS: &[Generator] = &[
     breaker::OPERATIONS,
     breaker::OUTAGES,
     policy::POLICIES,

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::ORCHESTRATOR;
 use super::history::SagaHistory;
 use super::{History, Input, SagaSpec};
-use crate::request_id::{RequestKind, request_id};
+use crate::saga::request_id::{RequestKind, request_id};
 use quorate_check::world::World;
 
 /// The requests and failures that a world allows, in addition to beginning sagas and carrying out steps.

@@ -1,4 +1,4 @@
-//! State-space reduction: rewrites each node's log to a [canonical log](crate::canonical_log), so that nodes
+//! State-space reduction: rewrites each node's log to a [canonical log](crate::saga::canonical_log), so that nodes
 //! whose logs restore the same state count as equal. This changes the length of the log and therefore when it
 //! is compacted, so worlds that check compaction do not use it.
 
@@ -8,7 +8,7 @@ use quorate::id::{CellId, LogId, NodeId};
 use quorate::saga::{self, Canonicalized};
 
 use super::SagaSpec;
-use crate::canonical_log::{CanonicalLog, with_canonical_log};
+use crate::saga::canonical_log::{CanonicalLog, with_canonical_log};
 use quorate_check::node::Node;
 
 /// The cells and the log of both kinds of nodes.

@@ -43,7 +43,7 @@ mod worlds;
 use quorate::id::NodeId;
 use quorate::saga::{Definition, StepId, StepSet};
 
-pub use crate::plan::{Plan, PlanStep};
+pub use crate::saga::plan::{Plan, PlanStep};
 pub use application::AllowedRequests;
 pub use history::{History, SagaHistory};
 pub use spec::{ChoreographySpec, Expect};

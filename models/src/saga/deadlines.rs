@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::SagaSpec;
 use super::workflow::WorkflowSpec;
-use crate::waivers;
+use crate::support::waivers;
 use quorate_check::check::{Level, by_level};
 use quorate_check::node::ImageOf;
 use quorate_check::spec::{Event, Observation, Property, Spec, Waiver, ensure};

@@ -44,9 +44,9 @@ mod succession;
 mod survival;
 mod timeouts;
 
-use super::generator::Generator;
+use crate::generated::generator::Generator;
 
-pub(super) const GENERATORS: &[Generator] = &[
+pub(crate) const GENERATORS: &[Generator] = &[
     definitions::GENERATOR,
     orchestrator::GENERATOR,
     service::GENERATOR,

@@ -6,7 +6,7 @@ use quorate::internal::hidden::saga::Event;
 use quorate::saga::{Action, Definition, Epoch, SagaId, Stage, StepId, StepSet};
 use smallvec::SmallVec;
 
-use crate::plan::transitive_dependents;
+use crate::saga::plan::transitive_dependents;
 
 /// The ghost state of a world.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -228,4 +228,4 @@ impl History {
 }
 
 // Definitions name the services, so nodes are not permuted.
-crate::waivers::without_symmetry!(History);
+crate::support::waivers::without_symmetry!(History);

@@ -19,24 +19,32 @@
 // | `render.rs` | short text for nodes and messages |
 
 mod application;
+mod canonical_log;
 mod canonicalize;
 mod coverage;
 mod deadlines;
 pub mod fuzz;
+#[cfg(feature = "generated")]
+pub(crate) mod generated;
 mod history;
 pub mod liveness;
+pub mod plan;
 pub mod properties;
 mod recovery;
 mod render;
+mod request_id;
 mod spec;
 pub mod workflow;
 pub(crate) mod worlds;
+// `cargo run` compiles this folder without any feature, and so leaves choreography out.
+#[cfg(feature = "saga")]
+pub mod choreography;
 
 use quorate::either::Either;
 use quorate::id::NodeId;
 use quorate::saga::{Orchestrator, Service};
 
-pub use crate::plan::{Plan, PlanStep};
+pub use crate::saga::plan::{Plan, PlanStep};
 pub use application::AllowedRequests;
 pub use history::{History, SagaHistory};
 pub use spec::{Expect, SagaSpec};

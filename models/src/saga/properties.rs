@@ -16,7 +16,7 @@ use quorate::saga::{
 
 use super::history::SagaHistory;
 use super::{Expect, History, Input, Nodes, ORCHESTRATOR, SagaSpec, coverage, deadlines, recovery};
-use crate::request_id::{RequestKind, parse_request_id};
+use crate::saga::request_id::{RequestKind, parse_request_id};
 use quorate_check::spec::{Event, Observation, Property, ensure};
 use quorate_check::world::World;
 

@@ -47,7 +47,7 @@ use quorate_check::node::ImageOf;
 use quorate_check::spec::{Observation, Property, Spec, Waiver};
 use quorate_check::world::World;
 
-use crate::waivers;
+use crate::support::waivers;
 
 pub use properties::History;
 pub(super) use worlds::add_worlds;

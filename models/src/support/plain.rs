@@ -7,7 +7,7 @@ use std::marker::PhantomData;
 use quorate_check::prelude::*;
 use quorate_check::spec::{Data, Event, Value};
 
-use crate::waivers;
+use crate::support::waivers;
 
 /// A value, the acts that change it, and its properties. An error is the name of a violated property.
 pub(crate) trait PlainSpec: Clone + Send + Sync + 'static {

@@ -15,7 +15,7 @@ pub fn errors(bytes: &[u8]) -> Outcome {
     one_of(
         bytes,
         &[
-            #[cfg(feature = "breaker")]
+            #[cfg(feature = "resilience")]
             texts::<quorate::resilience::breaker::Refusal>,
             #[cfg(feature = "commit")]
             texts::<quorate::commit::Rejection>,
@@ -33,7 +33,7 @@ pub fn errors(bytes: &[u8]) -> Outcome {
             texts::<quorate::events::broker::BrokerError>,
             #[cfg(feature = "leaderless")]
             texts::<quorate::leaderless::Error>,
-            #[cfg(feature = "policy")]
+            #[cfg(feature = "resilience")]
             texts::<quorate::resilience::policy::Refusal>,
             #[cfg(feature = "raft")]
             texts::<quorate::raft::ChangeError>,

@@ -4,18 +4,22 @@
 //! `cargo verify`. The other way round, `#[cfg_attr(fuzzing, inline)]` keeps the searches and simulations of all protocols out
 //! of a build for fuzzing.
 
-#[cfg(any(feature = "crdt", feature = "replicated", all(feature = "commit-on-raft", feature = "saga")))]
+#[cfg(any(
+    feature = "crdt",
+    feature = "replicated",
+    all(feature = "commit", feature = "raft", feature = "saga")
+))]
 pub(crate) mod cluster;
 mod errors;
-#[cfg(all(feature = "coordination", feature = "policy", feature = "sharding"))]
+#[cfg(all(feature = "coordination", feature = "resilience", feature = "sharding"))]
 mod helpers;
-#[cfg(all(feature = "commit", feature = "paxos-commit", feature = "raft"))]
+#[cfg(all(feature = "commit", feature = "raft"))]
 mod symmetry;
 #[cfg(all(
     feature = "commit",
     feature = "coordination",
     feature = "events",
-    feature = "policy",
+    feature = "resilience",
     feature = "saga",
     feature = "sharding"
 ))]
@@ -30,15 +34,15 @@ mod views;
 use quorate_check::fuzz::{Target, frames, image, ledger, ledger_state};
 
 pub use errors::errors;
-#[cfg(all(feature = "coordination", feature = "policy", feature = "sharding"))]
+#[cfg(all(feature = "coordination", feature = "resilience", feature = "sharding"))]
 pub use helpers::driver_parts;
-#[cfg(all(feature = "commit", feature = "paxos-commit", feature = "raft"))]
+#[cfg(all(feature = "commit", feature = "raft"))]
 pub use symmetry::symmetry;
 #[cfg(all(
     feature = "commit",
     feature = "coordination",
     feature = "events",
-    feature = "policy",
+    feature = "resilience",
     feature = "saga",
     feature = "sharding"
 ))]
@@ -63,13 +67,13 @@ fn shared_targets() -> Vec<Target> {
     let groups: [&[Target]; _] = [
         &[("frames", frames), ("image", image), ("ledger", ledger), ("ledger_state", ledger_state)],
         &[("errors", errors)],
-        #[cfg(all(feature = "coordination", feature = "policy", feature = "sharding"))]
+        #[cfg(all(feature = "coordination", feature = "resilience", feature = "sharding"))]
         &[("driver_parts", driver_parts)],
         #[cfg(all(
             feature = "commit",
             feature = "coordination",
             feature = "events",
-            feature = "policy",
+            feature = "resilience",
             feature = "saga",
             feature = "sharding"
         ))]
@@ -78,7 +82,7 @@ fn shared_targets() -> Vec<Target> {
         &[("commit_upgrades", commit_upgrades)],
         #[cfg(feature = "crdt")]
         &[("crdt_views", crdt_views)],
-        #[cfg(all(feature = "commit", feature = "paxos-commit", feature = "raft"))]
+        #[cfg(all(feature = "commit", feature = "raft"))]
         &[("symmetry", symmetry)],
         #[cfg(feature = "events")]
         &[("values", values)],
@@ -90,16 +94,16 @@ fn shared_targets() -> Vec<Target> {
 #[inline]
 fn protocol_targets() -> Vec<Target> {
     let groups: [&[Target]; _] = [
-        #[cfg(feature = "breaker")]
-        crate::breaker::fuzz::targets(),
-        #[cfg(feature = "choreography")]
-        &[("choreography_world", crate::choreography::fuzz::world)],
+        #[cfg(feature = "resilience")]
+        crate::resilience::breaker::fuzz::targets(),
+        #[cfg(feature = "saga")]
+        &[("choreography_world", crate::saga::choreography::fuzz::world)],
         #[cfg(feature = "commit")]
         crate::commit::fuzz::targets(),
         #[cfg(feature = "commit")]
         crate::commit::fuzz::paxos::targets(),
-        #[cfg(feature = "commit-on-raft")]
-        crate::commit_on_raft::fuzz::targets(),
+        #[cfg(all(feature = "commit", feature = "raft"))]
+        crate::on_raft::commit::fuzz::targets(),
         #[cfg(feature = "coordination")]
         crate::coordination::keyspace::fuzz::targets(),
         #[cfg(feature = "crdt")]
@@ -116,10 +120,10 @@ fn protocol_targets() -> Vec<Target> {
         crate::locks::fuzz::targets(),
         #[cfg(feature = "events")]
         crate::events::cqrs_fuzz::targets(),
-        #[cfg(feature = "paxos-commit")]
-        &[("paxos_world", crate::paxos_commit::fuzz::world)],
-        #[cfg(feature = "policy")]
-        crate::policy::fuzz::targets(),
+        #[cfg(feature = "commit")]
+        &[("paxos_world", crate::commit::paxos::fuzz::world)],
+        #[cfg(feature = "resilience")]
+        crate::resilience::policy::fuzz::targets(),
         #[cfg(feature = "raft")]
         crate::raft::fuzz::targets(),
         #[cfg(feature = "raft")]
@@ -143,8 +147,8 @@ fn protocol_targets() -> Vec<Target> {
         crate::rpc::fuzz::targets(),
         #[cfg(feature = "sharding")]
         crate::sharding::fuzz::targets(),
-        #[cfg(feature = "tcc")]
-        crate::tcc::fuzz::targets(),
+        #[cfg(feature = "commit")]
+        crate::commit::tcc::fuzz::targets(),
     ];
     groups.concat()
 }

@@ -8,7 +8,7 @@ use quorate_check::walk::walk;
 use quorate_check::world::{Limits, Rules};
 
 use crate::commit::CommitSpec;
-use crate::paxos_commit::PaxosCommitSpec;
+use crate::commit::paxos::PaxosCommitSpec;
 use crate::raft::RaftSpec;
 
 /// The first byte selects the protocol, and the others the actions of a walk.

@@ -27,7 +27,7 @@ pub fn double(x: u32) -> u32 {
 
 /// The command line of the toy workspace. It answers `check` and `simulate` like the real one. Only seed 3 doubles 7.
 const MAIN: &str = r##"
-#[path = "../kit/src/planted.rs"]
+#[path = "../kit/src/util/planted.rs"]
 mod planted;
 fn main() {
     let args: Vec<String> = std::env::args().collect();
@@ -106,7 +106,7 @@ impl Toy {
             "[package]\nname = \"toy-models\"\nedition = \"2024\"\n[dependencies]\ntoy.path = \"..\"\n";
         toy.write("models/Cargo.toml", models);
         toy.write("models/src/main.rs", MAIN);
-        toy.write("models/kit/src/planted.rs", "pub fn reached() -> Option<bool> { None }\n");
+        toy.write("models/kit/src/util/planted.rs", "pub fn reached() -> Option<bool> { None }\n");
         fs::create_dir_all(toy.folder.path().join("models/mutants/fake")).expect("created");
         toy
     }

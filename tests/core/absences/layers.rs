@@ -8,6 +8,8 @@ struct Layout {
     folder: &'static str,
     /// The path of the module that declares them.
     parent: &'static [&'static str],
+    /// Folders that only group modules, which the parent exports under their own names.
+    groups: &'static [&'static str],
     /// The lowest layer first. The modules of one layer do not import each other.
     layers: &'static [&'static [&'static str]],
     /// Modules whose types contain each other. They may import within their layer.
@@ -19,6 +21,7 @@ struct Layout {
 const DRIVER: Layout = Layout {
     folder: "src/driver",
     parent: &["crate", "driver"],
+    groups: &[],
     layers: &[
         &["runtime"],
         &["network", "store"],
@@ -36,6 +39,7 @@ const DRIVER: Layout = Layout {
 const KIT: Layout = Layout {
     folder: "models/kit/src",
     parent: &["crate"],
+    groups: &["util", "model", "running", "engines", "entry"],
     layers: &[
         &["quiet"],
         &[
@@ -81,8 +85,11 @@ impl Layout {
 
     fn violations(&self, source: &Source) -> Vec<String> {
         let inside = source.path[self.folder.len() + 1..].trim_end_matches(".rs");
-        let path: Vec<_> = inside.split('/').collect();
-        if path == ["lib"] || path.contains(&"tests") {
+        let mut path: Vec<_> = inside.split('/').collect();
+        if self.groups.contains(&path[0]) {
+            path.remove(0);
+        }
+        if path == ["lib"] || path == ["mod"] || path.contains(&"tests") {
             return Vec::new();
         }
         let Some(own_layer) = self.layer_of(path[0]) else {

@@ -49,7 +49,7 @@ fn each_kind_of_dead_link_is_found() {
         "[a](#comment)\n```sh\n# comment\n```",
         "[`A`]\n\n[`A`]: src/missing.rs \"quorate::A\"",
         "[`A`] has no definition",
-        "[a](src/core/time.rs \"quorate::id::NodeId\")",
+        "[a](src/core/foundation/time.rs \"quorate::id::NodeId\")",
         "`code on\ntwo lines` and [a](missing.md)",
         "[a][missing] and [`B`][b]\n\n[b]: src",
     ] {
@@ -58,8 +58,8 @@ fn each_kind_of_dead_link_is_found() {
     for sound in [
         "[a](CONTRIBUTING.md#rules), [`b`](src) and [c](https://example.com/missing.md)",
         "## The `Config`, and more\n[a](#the-config-and-more)",
-        "[`Time`]\n\n[`Time`]: src/core/time.rs \"quorate::time::Time\"",
-        "[a](src/core/time.rs \"quorate::time#section\")",
+        "[`Time`]\n\n[`Time`]: src/core/foundation/time.rs \"quorate::time::Time\"",
+        "[a](src/core/foundation/time.rs \"quorate::time#section\")",
         "`calls[0][1]`",
         "`calls[0](missing)`\n```\ncalls[0](missing)\n```",
     ] {

@@ -1,7 +1,7 @@
 //! Collections of lists while they change: no item changes its order, and the lists stay small.
 
 #[allow(dead_code, reason = "the generated runs of `models` draw the other steps")]
-#[path = "../../../models/src/generated/crdt/lists/group.rs"]
+#[path = "../../../models/src/crdt/generated/lists/group.rs"]
 mod group;
 
 use quorate::crdt::sync::Request;

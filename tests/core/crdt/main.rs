@@ -24,7 +24,7 @@ mod list_splices;
 mod list_strays;
 mod lists;
 mod members;
-#[path = "../../../models/src/generated/crdt/network.rs"]
+#[path = "../../../models/src/crdt/generated/network.rs"]
 mod network;
 mod operations;
 mod reading;

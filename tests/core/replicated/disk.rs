@@ -2,7 +2,7 @@
 
 #[path = "../../../models/src/replicated/disk/database.rs"]
 mod database;
-#[path = "../../../models/src/generated/replicated/disk/fixture.rs"]
+#[path = "../../../models/src/replicated/generated/disk/fixture.rs"]
 mod fixture;
 #[path = "../../../models/src/replicated/disk/host.rs"]
 mod host;

@@ -1,4 +1,4 @@
-//! The machines of admission control, by example. `models/src/policy.rs` checks their composition.
+//! The machines of admission control, by example. `models/src/resilience/policy.rs` checks their composition.
 #![allow(missing_docs, reason = "a test")]
 
 mod adaptive;

@@ -4,9 +4,9 @@
 
 mod breaker;
 mod calls;
-#[path = "../../../models/src/generated/resilience/candidate.rs"]
+#[path = "../../../models/src/resilience/generated/candidate.rs"]
 mod candidate;
-#[path = "../../../models/src/generated/resilience/draws.rs"]
+#[path = "../../../models/src/resilience/generated/draws.rs"]
 mod draws;
 mod limits;
 mod policy;

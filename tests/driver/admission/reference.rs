@@ -1,10 +1,10 @@
 //! The reference models that the generated runs of `models` use for the pure parts, and that of a whole call.
 #![allow(dead_code, reason = "the tests of the shared parts use only some operations")]
 
-#[path = "../../../models/src/generated/resilience/reference/breaker.rs"]
+#[path = "../../../models/src/resilience/generated/reference/breaker.rs"]
 pub(crate) mod breaker;
 pub(crate) mod call;
-#[path = "../../../models/src/generated/resilience/reference/policy.rs"]
+#[path = "../../../models/src/resilience/generated/reference/policy.rs"]
 pub(crate) mod policy;
 
 use std::time::Duration;

@@ -8,5 +8,5 @@ mod driver;
 #[path = "../../../models/src/crdt/indexed.rs"]
 mod indexed;
 #[allow(dead_code, reason = "the tests of the core use the other parts")]
-#[path = "../../../models/src/generated/crdt/network.rs"]
+#[path = "../../../models/src/crdt/generated/network.rs"]
 mod network;

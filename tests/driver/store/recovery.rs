@@ -1,4 +1,4 @@
-//! The directory `format-3`, and the fuzz target `wal_recovery`, which edits it. Never replace its files.
+//! The directory `tests/data/format-3`, and the fuzz target `wal_recovery`, which edits it. Never replace its files.
 
 use std::fs;
 
@@ -16,7 +16,7 @@ type Content = (Vec<Option<String>>, Vec<(u8, u64, String)>);
 /// The newest segment comes first, then the head.
 pub(crate) fn pinned() -> Files {
     macro_rules! files {
-        ($($name:literal),+) => { vec![$(($name, include_bytes!(concat!("format-3/", $name)).to_vec())),+] };
+        ($($name:literal),+) => { vec![$(($name, include_bytes!(concat!("../../data/format-3/", $name)).to_vec())),+] };
     }
     files!(
         "000000000009.log",

@@ -106,9 +106,11 @@ pub struct MutantConfig {
     pub folder: PathBuf,
     /// The package whose only binary is this command line.
     pub package: String,
-    /// Whether that package has one feature for each protocol, named like the protocol, and builds with any subset of
-    /// them. If so, only the protocols of the selected mutants are built.
+    /// Whether that package has features that select its protocols, and builds with any subset of them. If so, only the
+    /// protocols of the selected mutants are built.
     pub by_features: bool,
+    /// The features that select a protocol, separated by commas. By default, that is the feature of the same name.
+    pub features_of: fn(&str) -> String,
     /// The `lib.rs` of the crate that gets the flag for reached lines, relative to the root.
     pub marker_file: PathBuf,
     /// The name of that crate in the code of other crates.
@@ -126,9 +128,10 @@ impl Default for MutantConfig {
             folder: "models/mutants".into(),
             package: "quorate-models".to_owned(),
             by_features: true,
+            features_of: str::to_owned,
             marker_file: "src/lib.rs".into(),
             marker_crate: "quorate".to_owned(),
-            reached_file: "models/kit/src/planted.rs".into(),
+            reached_file: "models/kit/src/util/planted.rs".into(),
             reached: crate::planted::reached,
         }
     }

@@ -11,12 +11,12 @@ use quorate::ledger::Output;
 
 use super::spec::{as_acceptor, as_leader, as_resource_manager, last_acceptor_entry, last_participant_entry};
 use super::{History, PaxosCommitSpec, Site, TransactionHistory};
-use crate::votes::{PROMISES_SURVIVE, honours_vote};
+use crate::commit::votes::{PROMISES_SURVIVE, honours_vote};
 use quorate_check::node::Frozen;
 use quorate_check::spec::{Event, Observation, Property, ensure};
 use quorate_check::world::World;
 
-pub use crate::refinement::REFINES;
+pub use crate::support::refinement::REFINES;
 
 /// No two applications are notified of different outcomes of a transaction, also across restarts.
 pub const AGREEMENT: &str = "all nodes report the same outcome, across crashes";
@@ -66,7 +66,7 @@ pub(super) fn all(spec: &PaxosCommitSpec) -> Vec<Property<PaxosCommitSpec>> {
         Property::observed(INVARIANTS).with_premise(|_, _| true),
         Property::sometimes("it commits", |world| has_outcome(world, Outcome::Commit)),
     ];
-    all.extend(crate::refinement::property(spec));
+    all.extend(crate::support::refinement::property(spec));
     let has_ballots = spec.ballots.as_ref().is_none_or(|ballots| ballots.iter().any(|many| *many > 0));
     if spec.votes.contains(&Vote::No) || has_ballots {
         all.push(Property::sometimes("it aborts", |world| has_outcome(world, Outcome::Abort)));

@@ -9,7 +9,7 @@ use quorate_check::spec::{CellOf, EntryOf};
 
 use super::spec::as_resource_manager;
 use super::{History, PaxosCommitSpec, Site};
-use crate::refinement::Refinement;
+use crate::support::refinement::Refinement;
 
 impl Refinement for PaxosCommitSpec {
     type Work = u8;

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::liveness;
 use super::{History, Site, properties};
-use crate::{refinement, waivers};
+use crate::support::{refinement, waivers};
 use quorate_check::check::Bounds;
 use quorate_check::hash::fingerprint;
 use quorate_check::liveness::{Fairness, LeadsTo};

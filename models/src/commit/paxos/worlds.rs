@@ -5,7 +5,7 @@ use quorate::commit::Vote;
 
 use super::PaxosCommitSpec;
 use super::liveness::BALLOTS;
-use crate::new_disk;
+use crate::commit::new_disk;
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::world::Limits;
 

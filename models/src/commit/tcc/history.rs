@@ -258,4 +258,4 @@ fn service_index(service: NodeId) -> Option<usize> {
     usize::try_from(service.0.checked_sub(1)?).ok()
 }
 
-crate::waivers::without_symmetry!(History); // no symmetry is claimed: node 0 is the coordinator
+crate::support::waivers::without_symmetry!(History); // no symmetry is claimed: node 0 is the coordinator

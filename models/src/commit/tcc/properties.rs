@@ -11,7 +11,7 @@ use quorate::ledger::Output;
 use super::TccSpec;
 use super::history::{Branch, History, Instruction, Reservation, Transaction};
 use super::spec::{NoticeOfSite, RequestOfSite, Work};
-use crate::votes::{PROMISES_SURVIVE, honours_vote};
+use crate::commit::votes::{PROMISES_SURVIVE, honours_vote};
 use quorate_check::spec::{Event, Observation, Property, ensure};
 use quorate_check::world::World;
 

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::history::{Branch, History, Instruction, Reservation};
 use super::liveness;
 use super::{coverage, properties};
-use crate::waivers;
+use crate::support::waivers;
 use quorate_check::check::Bounds;
 use quorate_check::coverage::Vocabulary;
 use quorate_check::liveness::{Fairness, LeadsTo};

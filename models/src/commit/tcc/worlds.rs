@@ -4,7 +4,7 @@
 //! most messages in flight, crashes and duplicates.
 
 use super::TccSpec;
-use crate::new_disk;
+use crate::commit::new_disk;
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::world::Limits;
 

@@ -298,4 +298,4 @@ impl Machine for Site {
     }
 }
 
-crate::waivers::without_symmetry!(Site); // sites have ranks: they are not interchangeable
+crate::support::waivers::without_symmetry!(Site); // sites have ranks: they are not interchangeable

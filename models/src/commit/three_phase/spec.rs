@@ -7,7 +7,7 @@ use quorate::ledger::Output;
 
 use super::message::{Message, Notice, Phase, Request};
 use super::site::{COORDINATOR, STATE_CELL, Site};
-use crate::waivers;
+use crate::support::waivers;
 use quorate_check::check::Bounds;
 use quorate_check::node::ImageOf;
 use quorate_check::spec::{Event, Observation, PhaseLabel, Property, Shown, Spec, Waiver};

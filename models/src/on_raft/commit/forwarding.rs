@@ -18,7 +18,7 @@ use quorate_check::node::ImageOf;
 use quorate_check::spec::{Event, Observation, Property, Spec, Waiver, ensure};
 use quorate_check::world::{Limits, World};
 
-use crate::waivers;
+use crate::support::waivers;
 
 /// The leader never executes a write twice, despite duplicates, retries and restarts.
 const ONCE: &str = "a forwarded write runs at most once";

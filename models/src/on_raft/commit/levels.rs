@@ -18,7 +18,7 @@ use quorate_check::node::ImageOf;
 use quorate_check::spec::{Event, InitialState, Observation, Property, Spec, Waiver, ensure};
 use quorate_check::world::{Limits, World};
 
-use crate::waivers;
+use crate::support::waivers;
 
 /// No leader runs its machine at a level that the older replica does not support.
 const SUPPORTED: &str = "a level starts only when all members support it";

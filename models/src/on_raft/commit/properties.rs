@@ -6,11 +6,11 @@ use quorate::ledger::{Output, OutputOf};
 use quorate::on_raft;
 
 use super::{CommitOnRaftSpec, History, Message, Node};
-use crate::votes::{PROMISES_SURVIVE, honours_vote};
+use crate::commit::votes::{PROMISES_SURVIVE, honours_vote};
 use quorate_check::spec::{Event, Observation, Property, ensure};
 use quorate_check::world::World;
 
-pub use crate::refinement::REFINES;
+pub use crate::support::refinement::REFINES;
 
 /// All leaders and participants report the same outcome of a transaction.
 pub const AGREEMENT: &str = "agreement";

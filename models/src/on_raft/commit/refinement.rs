@@ -8,7 +8,7 @@ use quorate_check::spec::{CellOf, EntryOf};
 
 use super::spec::MISCONFIGURED;
 use super::{CommitOnRaftSpec, History, Node, Work};
-use crate::refinement::Refinement;
+use crate::support::refinement::Refinement;
 
 impl Refinement for CommitOnRaftSpec {
     type Work = Work;

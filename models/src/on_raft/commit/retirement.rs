@@ -8,7 +8,7 @@ use quorate::on_raft::{Managed, Member, Message, Notice, OnRaft, Request};
 use quorate::raft;
 
 use super::levels::{Stamper, raft_member, registered_disk};
-use crate::waivers;
+use crate::support::waivers;
 use quorate_check::check::{Bounds, Level, by_level};
 use quorate_check::node::ImageOf;
 use quorate_check::spec::{Event, InitialState, Observation, Property, Spec, Waiver, ensure};

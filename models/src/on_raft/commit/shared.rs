@@ -22,8 +22,8 @@ use serde::{Deserialize, Serialize};
 use group::Partition;
 use site::{Incident, Site};
 
-use crate::plain::{Plain, PlainSpec};
-use crate::waivers;
+use crate::support::plain::{Plain, PlainSpec};
+use crate::support::waivers;
 
 /// No branch of a transaction is committed while another is aborted, whichever leaders make the calls.
 const ATOMIC: &str = "no leader aborts a branch that a leader commits";

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{History, Message, Node, properties};
 use crate::raft::{is_stale_reply, lose_spare_vote};
-use crate::{refinement, waivers};
+use crate::support::{refinement, waivers};
 use quorate_check::check::Bounds;
 use quorate_check::hash::fingerprint;
 use quorate_check::node::{Frozen, ImageOf};

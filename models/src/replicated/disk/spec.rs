@@ -23,7 +23,7 @@ use super::internal::replicated::disk::{Job, JobResult};
 use super::judge::{Checked, DATA, Judge, ONCE, READS, RESPONSES, STARTS, ensure};
 use super::promises::PROMISES;
 use super::rebuilding::{RECOVERED, check_recovered, recover};
-use crate::waivers::{self, without_symmetry};
+use crate::support::waivers::{self, without_symmetry};
 use quorate_check::check::Bounds;
 use quorate_check::node::{Frozen, ImageOf};
 use quorate_check::spec::{self, Observation, Property, Spec, Waiver};

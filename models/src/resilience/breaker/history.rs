@@ -242,4 +242,4 @@ fn reached((numerator, denominator): (u32, u32), part: u32, whole: u32) -> bool 
     whole > 0 && part * denominator >= numerator * whole
 }
 
-crate::waivers::without_symmetry!(History);
+crate::support::waivers::without_symmetry!(History);

@@ -14,7 +14,7 @@ use super::coverage;
 use super::history::Call;
 use super::liveness;
 use super::{History, properties};
-use crate::waivers;
+use crate::support::waivers;
 use quorate_check::check::Bounds;
 use quorate_check::coverage::Vocabulary;
 use quorate_check::liveness::{Fairness, LeadsTo};

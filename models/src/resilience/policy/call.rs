@@ -14,7 +14,7 @@ use quorate_check::spec::{Event, Observation, Property, Spec, Waiver, ensure};
 use quorate_check::world::World;
 
 use super::TICK;
-use crate::waivers;
+use crate::support::waivers;
 
 /// Unless the call is idempotent, an attempt begins only if no other is in flight and no earlier one can have
 /// taken effect.

@@ -420,4 +420,4 @@ impl History {
     }
 }
 
-crate::waivers::without_symmetry!(History);
+crate::support::waivers::without_symmetry!(History);

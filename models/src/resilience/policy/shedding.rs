@@ -57,4 +57,4 @@ impl Deref for Shedding {
     }
 }
 
-crate::waivers::without_symmetry!(Shedding);
+crate::support::waivers::without_symmetry!(Shedding);

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use super::history::{self, History};
 use super::shedding::Shedding;
-use crate::waivers;
+use crate::support::waivers;
 
 /// A policy with its callers.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::history::{History, SagaHistory};
 use super::spec::ChoreographySpec;
 use super::steps_of;
-use crate::request_id::{RequestKind, request_id};
+use crate::saga::request_id::{RequestKind, request_id};
 use quorate_check::node::Node;
 use quorate_check::world::World;
 

@@ -1,4 +1,4 @@
-//! State-space reduction: rewrites each participant's log to a [canonical log](crate::canonical_log), so that
+//! State-space reduction: rewrites each participant's log to a [canonical log](crate::saga::canonical_log), so that
 //! participants whose logs restore the same state count as equal. That is sound because the properties look
 //! only at the state of each saga. It changes the length of the log, which matters only for compaction, and
 //! no world that uses canonical logs reaches the length at which compaction starts.
@@ -9,7 +9,7 @@ use quorate::saga::Canonicalized;
 use quorate::saga::choreography::{JOURNAL, LOW_WATERMARKS};
 
 use super::ChoreographySpec;
-use crate::canonical_log::{CanonicalLog, with_canonical_log};
+use crate::saga::canonical_log::{CanonicalLog, with_canonical_log};
 use quorate_check::node::Node;
 
 /// The node with a canonical log.
@@ -30,7 +30,7 @@ mod tests {
     use quorate::saga::Kind::{Compensatable, Pivot};
 
     use super::*;
-    use crate::choreography::{AllowedRequests, Plan};
+    use crate::saga::choreography::{AllowedRequests, Plan};
     use quorate_check::hash::fingerprint;
     use quorate_check::world::{Limits, Rules, Withheld};
 

@@ -159,4 +159,4 @@ impl History {
 }
 
 // Definitions name the participants, so nodes are not permuted.
-crate::waivers::without_symmetry!(History);
+crate::support::waivers::without_symmetry!(History);

@@ -18,8 +18,8 @@ use super::properties::{
 };
 use super::steps_of;
 use super::{ChoreographySpec, History};
-use crate::plan::transitive_dependents;
-use crate::request_id::{RequestKind, parse_request_id};
+use crate::saga::plan::transitive_dependents;
+use crate::saga::request_id::{RequestKind, parse_request_id};
 use quorate_check::spec::{Event, ensure};
 
 /// Observes one event: updates the history and returns the violated property, if any.

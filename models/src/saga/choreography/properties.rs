@@ -11,7 +11,7 @@ use quorate::saga::{Action, End, Kind};
 use super::application::is_compensating;
 use super::history::SagaHistory;
 use super::{ChoreographySpec, Expect, History};
-use crate::request_id::{RequestKind, parse_request_id};
+use crate::saga::request_id::{RequestKind, parse_request_id};
 use quorate_check::spec::{Event, Observation, Property};
 use quorate_check::world::World;
 

@@ -13,7 +13,7 @@ use super::coverage;
 use super::liveness;
 use super::render;
 use super::{History, Plan, canonicalize, observe, properties};
-use crate::waivers;
+use crate::support::waivers;
 use quorate_check::check::Bounds;
 use quorate_check::coverage::Vocabulary;
 use quorate_check::liveness::{Fairness, LeadsTo};

@@ -14,7 +14,7 @@ use super::plan_history::PlanHistory;
 use super::plan_spec::{Invariant, PlanSpec, lacks_undo};
 use super::polling::PAUSE;
 use super::properties::was_skipped;
-use crate::user_search::UserSearch;
+use crate::support::user_search::UserSearch;
 
 /// The items of each step that has items.
 const ITEMS: u32 = 2;

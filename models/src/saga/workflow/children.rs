@@ -19,7 +19,7 @@ use quorate_check::world::{Limits, World};
 
 use super::worlds::{Line, PIVOT, UNDOABLE, chain, crashes};
 use super::{TICK, WorkflowSpec, retained};
-use crate::waivers;
+use crate::support::waivers;
 
 const ONE_CHILD: &str = "a step starts one child";
 const KEEPS_RESULT: &str = "a parent never goes on with the result of a child that is undone";

@@ -18,8 +18,8 @@ use quorate::time::Time;
 use serde::{Deserialize, Serialize};
 
 use super::WorkflowSpec;
-use crate::staged::{Act, Staged};
-use crate::waivers;
+use crate::support::staged::{Act, Staged};
+use crate::support::waivers;
 use quorate_check::node::ImageOf;
 use quorate_check::spec::{Event, Observation, Property, Spec, Waiver, ensure};
 use quorate_check::world::World;

@@ -30,7 +30,7 @@ use serde::{Deserialize, Serialize};
 
 use super::on_raft::{ENGINE, ONE_CALL, REPLICAS, raft_member};
 use super::worlds::{Line, PIVOT, chain, command};
-use crate::plain::{Plain, PlainSpec};
+use crate::support::plain::{Plain, PlainSpec};
 
 /// If the caller gets any error other than `Unknown`, no engine has the saga and its step is never called.
 const REJECTED: &str = "a rejected start never runs";
@@ -110,7 +110,7 @@ pub(super) struct Pair {
     timeouts: u8,
 }
 
-crate::waivers::without_symmetry!(Act, Pair);
+crate::support::waivers::without_symmetry!(Act, Pair);
 
 impl PlainSpec for GatewaySpec {
     type State = Pair;

@@ -21,7 +21,7 @@ use quorate_check::world::{Action, ActionOf, Limits, World};
 
 use super::WorkflowSpec;
 use super::worlds::{Line, PIVOT, chain};
-use crate::waivers;
+use crate::support::waivers;
 
 pub(super) const ONE_CALL: &str = "under all leaders together, a step that runs at most once has one call";
 const KNOWN_CALL: &str = "no leader forgets or cancels a saga whose pivot was called";

@@ -17,7 +17,7 @@ pub(super) struct PlanHistory {
     done_before_compensation: Option<StepSet>,
 }
 
-crate::waivers::without_symmetry!(PlanHistory);
+crate::support::waivers::without_symmetry!(PlanHistory);
 
 impl PlanHistory {
     /// Notes the start of the compensation, and forgets it if a crash has lost its record.

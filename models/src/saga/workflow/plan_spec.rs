@@ -21,8 +21,8 @@ use super::plan_history::PlanHistory;
 use super::polling::woken_step;
 use super::properties::{is_harmless, was_skipped};
 use super::{WorkflowSpec, true_result};
-use crate::canonical_log::{CanonicalLog, with_canonical_log};
-use crate::waivers;
+use crate::saga::canonical_log::{CanonicalLog, with_canonical_log};
+use crate::support::waivers;
 
 #[derive(Clone, Debug)]
 pub(super) struct PlanSpec {

@@ -117,7 +117,7 @@ pub struct History {
     sagas: BTreeMap<SagaId, SagaPast>,
 }
 
-crate::waivers::without_symmetry!(History);
+crate::support::waivers::without_symmetry!(History);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct OpenCall {

@@ -27,7 +27,7 @@ use super::properties::OpenCall;
 use super::worlds::Line::{Cancel, Start, Wake};
 use super::worlds::{PIVOT, UNDOABLE, chain, crashes, with_failures};
 use super::{History, NAME, WorkflowSpec};
-use crate::waivers;
+use crate::support::waivers;
 
 const WITHIN_LIMITS: &str = "a step stays within its concurrency and its rate";
 /// After a restart, the engine rebuilds the plan with one step for each item, so the saga is not paused for

@@ -16,7 +16,7 @@ use quorate_check::world::{Limits, World};
 
 use super::WorkflowSpec;
 use super::worlds::{Line, UNDOABLE, chain, crashes};
-use crate::waivers;
+use crate::support::waivers;
 
 const NOT_EARLY: &str = "a clock that is set back ends no sleep early";
 /// Once the full length of the sleep has passed without a jump of the clock or a crash, the sleep is over and

@@ -34,7 +34,7 @@ pub struct History {
 }
 
 // No check uses symmetry.
-crate::waivers::without_symmetry!(History);
+crate::support::waivers::without_symmetry!(History);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Call {

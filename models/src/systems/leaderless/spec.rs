@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::properties::{self, History};
 use super::render;
-use crate::waivers;
+use crate::support::waivers;
 use quorate_check::check::Bounds;
 use quorate_check::node::{Frozen, ImageOf};
 use quorate_check::spec::{InitialState, Observation, Property, Shown, Spec, Waiver};

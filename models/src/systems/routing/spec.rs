@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::flights::Value;
 use super::{balancer, detector, flights, health, tried};
-use crate::waivers;
+use crate::support::waivers;
 use quorate_check::check::Bounds;
 use quorate_check::node::ImageOf;
 use quorate_check::simulate::{FaultModel, Rng, Simulated};

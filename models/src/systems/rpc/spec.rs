@@ -10,7 +10,7 @@ use quorate::time::Time;
 use serde::{Deserialize, Serialize};
 
 use super::properties::{self, History};
-use crate::waivers;
+use crate::support::waivers;
 use quorate_check::check::Bounds;
 use quorate_check::liveness::{Fairness, LeadsTo};
 use quorate_check::node::ImageOf;

@@ -2,7 +2,7 @@
 #![cfg(feature = "commit")]
 #![allow(unreachable_pub, reason = "a test binary has no public")]
 
-#[path = "../../../../models/src/generated/commit/tcc/application.rs"]
+#[path = "../../../../models/src/commit/generated/tcc/application.rs"]
 mod application;
 mod bench;
 mod bounds;

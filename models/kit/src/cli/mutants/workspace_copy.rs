@@ -237,7 +237,10 @@ impl WorkspaceCopy {
         if !self.config.by_features {
             return Vec::new();
         }
-        let features = only.map_or_else(|| self.protocols.join(","), str::to_owned);
+        let features_of = self.config.features_of;
+        let all =
+            || self.protocols.iter().map(|protocol| features_of(protocol)).collect::<Vec<_>>().join(",");
+        let features = only.map_or_else(all, features_of);
         vec!["--no-default-features".to_owned(), "--features".to_owned(), features]
     }
 
@@ -326,7 +329,7 @@ mod tests {
     fn fixture() -> (tempfile::TempDir, WorkspaceCopy) {
         let root = tempfile::tempdir().expect("a temporary folder");
         for (file, text) in
-            [("src/lib.rs", "fn a() { once(); twice(); twice(); }\n"), ("models/kit/src/planted.rs", "")]
+            [("src/lib.rs", "fn a() { once(); twice(); twice(); }\n"), ("models/kit/src/util/planted.rs", "")]
         {
             let file = root.path().join(file);
             fs::create_dir_all(file.parent().expect("a folder")).expect("created");
@@ -360,7 +363,7 @@ mod tests {
     fn the_copy_follows_the_sources_and_carries_the_mark() {
         let (root, copy) = fixture();
         assert!(copied(&copy, "src/lib.rs").contains("pub static PLANTED"));
-        assert!(copied(&copy, "models/kit/src/planted.rs").contains("Some(quorate::PLANTED.load"));
+        assert!(copied(&copy, "models/kit/src/util/planted.rs").contains("Some(quorate::PLANTED.load"));
         fs::write(root.path().join("src/new.rs"), "new").expect("written");
         copy.sync(root.path(), Path::new("")).expect("synced");
         assert_eq!(copied(&copy, "src/new.rs"), "new");
@@ -382,9 +385,9 @@ mod tests {
         ));
         drop(planted);
         assert_eq!(copied(&copy, "src/lib.rs"), before);
-        let outside = [edit("models/kit/src/planted.rs", "pub fn", "@reached; pub fn")];
+        let outside = [edit("models/kit/src/util/planted.rs", "pub fn", "@reached; pub fn")];
         let _planted = copy.sources().apply(copy.changes(&outside).expect("current")).expect("planted");
-        assert!(copied(&copy, "models/kit/src/planted.rs").contains("quorate::PLANTED.store(true"));
+        assert!(copied(&copy, "models/kit/src/util/planted.rs").contains("quorate::PLANTED.store(true"));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use super::resources::{Resources, Work};
 use super::site::{Asked, Job, Outside, Setup, Site};
 use super::told::Told;
 use super::{COORDINATOR, RECEIPTS, served_setup};
-use crate::generated::commit::process::{SECOND, TICK};
+use crate::commit::generated::process::{SECOND, TICK};
 use crate::generated::dice::Dice;
 use crate::generated::generator::{Generator, Run};
 

@@ -7,8 +7,8 @@ use quorate::id::LogId;
 use quorate::internal::commit::{Host, Main, Slot, Stored, discard_finished};
 
 use super::resources::Work;
-use crate::encoded::{Encoded, convert};
-use crate::generated::commit::process::DiskOf;
+use crate::commit::generated::process::DiskOf;
+use crate::support::encoded::{Encoded, convert};
 
 /// Returns whether any work was discarded. The run continues on this disk, and so judges that nothing else is lost.
 /// The store has the resources `slots`, of which the next start is configured to run only `running`.

@@ -17,7 +17,7 @@ use super::RECEIPTS;
 use super::contract::Contract;
 use super::resources::{Listing, Resources, Work, failure};
 use super::told::Told;
-use crate::generated::commit::process::{DiskOf, Output, Process};
+use crate::commit::generated::process::{DiskOf, Output, Process};
 use crate::generated::dice::Dice;
 use crate::generated::inputs::record;
 

@@ -14,7 +14,7 @@ use quorate::time::Time;
 
 use super::notebook::{Line, Notebook, Order, Task};
 use super::{CLIENT, COMMAND_BYTES, FIRST, Group, MACHINE, MESSAGE_BYTES, Notice};
-use crate::generated::commit::process::{Output, Process, SECOND, TICK};
+use crate::commit::generated::process::{Output, Process, SECOND, TICK};
 use crate::generated::generator::{Generator, Run};
 use crate::generated::inputs::record;
 

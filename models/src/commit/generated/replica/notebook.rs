@@ -7,7 +7,7 @@ use quorate::on_raft::Replicated;
 use quorate::time::Delay;
 use serde::{Deserialize, Serialize};
 
-use crate::generated::commit::process::TICK;
+use crate::commit::generated::process::TICK;
 
 pub(super) const LEVEL_CELL: CellId = CellId(255);
 

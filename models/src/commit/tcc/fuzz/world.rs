@@ -2,7 +2,7 @@
 
 use arbitrary::{Result as Drawn, Unstructured};
 
-use crate::tcc::TccSpec;
+use crate::commit::tcc::TccSpec;
 use quorate_check::fuzz::{Outcome, world_from_bytes};
 use quorate_check::world::Limits;
 

@@ -13,7 +13,7 @@ use quorate_check::spec::ensure;
 use quorate_check::walk::walk;
 use quorate_check::world::{Limits, Rules};
 
-use crate::commit_on_raft::levels;
+use crate::on_raft::commit::levels;
 
 /// Walks through a rolling upgrade, and then compares the health of each replica with its state.
 ///

@@ -13,7 +13,7 @@ use quorate::machine::{Effect, Input, InputOf, Machine, Recorder};
 use quorate::time::Time;
 
 use super::group::{DiskOf, NODES, RESOURCES};
-use crate::encoded::{Encoded, convert};
+use crate::support::encoded::{Encoded, convert};
 
 pub(super) const SERVED: NodeId = NodeId(11);
 const OWNER: Owner = Owner { store: 77, slot: Slot::MAIN, is_shared: false };

@@ -68,7 +68,7 @@ pub(super) enum Pending {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(in crate::commit_on_raft) struct Site {
+pub(in crate::on_raft::commit) struct Site {
     pub(super) group: Group,
     served: Option<Arc<Served>>,
     now: Time,

@@ -29,7 +29,7 @@ use super::judge::Judge;
 use super::rebuilding::{Founded, back_up, check_recovered, recover, restore};
 use crate::generated::dice::Dice;
 use crate::generated::generator::Run;
-use crate::generated::replicated::workload::options;
+use crate::replicated::generated::workload::options;
 
 const FAILED_JOB: &str = "a node restarts after a failed job";
 const INSTALLATION: &str = "a follower installs a copy of the database";

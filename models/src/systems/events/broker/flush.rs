@@ -7,8 +7,8 @@ use quorate_check::spec::{Property, ensure};
 use quorate_check::world::Limits;
 use serde::{Deserialize, Serialize};
 
-use crate::plain::{Plain, PlainSpec};
-use crate::waivers;
+use crate::support::plain::{Plain, PlainSpec};
+use crate::support::waivers;
 
 const CONFIRMS: &str = "a flush confirms no pending publish, and hides no failure";
 const PRECISE: &str =

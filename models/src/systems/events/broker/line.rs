@@ -11,8 +11,8 @@ use quorate_check::spec::Property;
 use quorate_check::world::Limits;
 use serde::{Deserialize, Serialize};
 
-use crate::plain::{Plain, PlainSpec};
-use crate::waivers;
+use crate::support::plain::{Plain, PlainSpec};
+use crate::support::waivers;
 
 const SERVED: &str = "no message waits beside an idle consumer";
 const FRUGAL: &str = "each call of a consumer is for a message, or replaces a call that was lost";

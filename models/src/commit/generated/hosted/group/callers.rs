@@ -13,10 +13,10 @@ use quorate::raft::Term;
 use quorate::time::Time;
 
 use super::{LEADER_TIMEOUT, QUESTION_BYTES};
-use crate::generated::commit::hosted::contract::answer_time;
-use crate::generated::commit::hosted::resources::Work;
-use crate::generated::commit::hosted::told::Told;
-use crate::generated::commit::process::TICK;
+use crate::commit::generated::hosted::contract::answer_time;
+use crate::commit::generated::hosted::resources::Work;
+use crate::commit::generated::hosted::told::Told;
+use crate::commit::generated::process::TICK;
 
 /// A leader that has stepped down needs this time for its last answers.
 const MIN_GRACE: Duration = Duration::from_millis(200);

@@ -10,16 +10,16 @@ use quorate::on_raft::Notice;
 use quorate::raft;
 
 use super::{Group, LEADER_TIMEOUT, NODES, Node, QUESTION_BYTES, SERVED, SHARED, Task, packed};
-use crate::generated::commit::hosted::resources::{Work, cause_of};
-use crate::generated::commit::hosted::told::{Told, shortened};
-use crate::generated::commit::hosted::{COORDINATOR, RECEIPTS};
-use crate::generated::commit::process::{SECOND, TICK};
+use crate::commit::generated::hosted::resources::{Work, cause_of};
+use crate::commit::generated::hosted::told::{Told, shortened};
+use crate::commit::generated::hosted::{COORDINATOR, RECEIPTS};
+use crate::commit::generated::process::{SECOND, TICK};
 use crate::generated::generator::{Generator, Run};
 
 const ALL: [&str; 3] = ["a", "b", "c"];
 const ORDER: RequestId = RequestId(u64::MAX);
 
-pub(in crate::generated::commit) const FORWARDING: Generator = Generator {
+pub(in crate::commit::generated) const FORWARDING: Generator = Generator {
     claim: "a replicated coordinator runs each request at most once, and answers it in time",
     must_reach: &[
         "a deposed leader aborts a late prepare",

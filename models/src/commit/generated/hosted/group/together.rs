@@ -6,12 +6,12 @@ use quorate::internal::commit_on_raft::{HostedConfig, Question, Request};
 use quorate::raft::{self, MemberChange};
 
 use super::{Group, NODES, SERVED, SHARED};
-use crate::generated::commit::hosted::RECEIPTS;
-use crate::generated::commit::process::SECOND;
+use crate::commit::generated::hosted::RECEIPTS;
+use crate::commit::generated::process::SECOND;
 use crate::generated::dice::Dice;
 use crate::generated::generator::{Generator, Run};
 
-pub(in crate::generated::commit) const TOGETHER: Generator = Generator {
+pub(in crate::commit::generated) const TOGETHER: Generator = Generator {
     claim: "transactions are atomic and end, under all options and faults together",
     must_reach: &[MEETING, COMPACTION],
     run,

@@ -15,9 +15,9 @@ use quorate_check::spec::ensure;
 use serde::{Deserialize, Serialize};
 
 use super::{CRASHED, Checked, ORIGIN, Pending, Site, State};
-use crate::commit_on_raft::shared::group::{NODES, Partition, RESOURCES, hosted_config, raft_timer};
-use crate::commit_on_raft::shared::served::{SERVED, Served};
-use crate::commit_on_raft::shared::{DAMAGE, FINISHES, SharedSpec};
+use crate::on_raft::commit::shared::group::{NODES, Partition, RESOURCES, hosted_config, raft_timer};
+use crate::on_raft::commit::shared::served::{SERVED, Served};
+use crate::on_raft::commit::shared::{DAMAGE, FINISHES, SharedSpec};
 
 /// No transaction has this id.
 const OPERATOR: RequestId = RequestId(u64::MAX);
@@ -27,7 +27,7 @@ const LONG: Duration = Duration::from_secs(20);
 const PERIODS: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(in crate::commit_on_raft) enum Incident {
+pub(in crate::on_raft::commit) enum Incident {
     /// This pending call returns another vote than yes, or fails.
     Return(usize, Option<Vote>),
     /// All deadlines of this node pass.
