@@ -166,12 +166,10 @@
 //!
 //! # Code layout
 //! - The machines are the package `quorate-core`, in `src/core/`. This crate exports them, and adds the driver in `src/driver/`.
-//! - `src/core/<protocol>.rs` describes a protocol and names its sources; `src/core/<protocol>/` has one file for each concern.
-//!   `models/src/<protocol>.rs` has the properties that are checked, `models/mutants/<protocol>/` the planted bugs
-//!   that these properties detect.
-//! - The foundation (`machine`, `ledger`, `node`, `clock`, `config`, `durable`, `either`, `retryable`, `time`, `id`, `quorum`, `payload`, `run`)
-//!   depends on no protocol. Only [`replicated`], the modules named `*on_raft`, and `coordination`, `events` and `sharding`
-//!   build on other families. No machine uses sockets, files, clocks or threads.
+//! - `src/core/<family>/mod.rs` describes a family and names its sources, and its folder has one file for each concern.
+//!   `models/src/<family>/` has the properties that are checked, and `models/mutants/` the planted bugs that these properties detect.
+//! - `src/core/foundation/` depends on no protocol. Only [`replicated`], the modules named `*on_raft`, and `coordination`, `events`
+//!   and `sharding` build on other families. No machine uses sockets, files, clocks or threads.
 //! - The tests in `tests/core/absences` enforce this.
 //!
 //! # Features
