@@ -162,8 +162,8 @@ pub use recovery::LOW_WATERMARKS;
 pub(crate) mod hidden {
     pub use super::api::Timer;
     pub use super::message::{Message, Publication};
-    pub use super::orchestrator::recovery::{Cell, Entry};
     pub use super::progress::Event;
+    pub use super::recovery::{Cell, Entry};
 }
 pub(crate) use hidden::*;
 

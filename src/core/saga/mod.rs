@@ -123,6 +123,7 @@
 // | `api.rs` | requests of the application, notices to it, timers | |
 // | `progress.rs` | the durable state of a saga, and which steps to call next | Garcia-Molina and Salem, 4 and 5 |
 // | `attempts.rs` | the current attempt at each step, and what follows if it fails | |
+// | `table.rs` | the sagas of an orchestrator or an engine, by id | |
 // | `orchestrator.rs`, `orchestrator/` | the machine that calls remote services, and its records | |
 // | `service.rs`, `service/` | the service side of a call: deduplication and fencing | |
 // | `workflow.rs`, `workflow/` | sagas of one application: keys, results, sleeps and signals | |
@@ -137,6 +138,7 @@ mod message;
 mod orchestrator;
 mod progress;
 pub mod service;
+mod table;
 pub mod workflow;
 
 use crate::id::id;

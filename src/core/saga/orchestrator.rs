@@ -2,7 +2,6 @@
 //!
 //! | file | concern | source |
 //! |---|---|---|
-//! | `table.rs` | the sagas of an orchestrator, by id | |
 //! | `execution.rs` | calling services, retries with backoff, compensation | |
 //! | `answer.rs` | handling answers, which may be late, repeated or out of order | |
 //! | `request.rs` | handling requests: begin, cancel, resolve, forget | |
@@ -20,19 +19,18 @@ pub(super) mod recovery;
 pub(super) mod request;
 #[cfg(feature = "serde")]
 mod serial;
-mod table;
 
 use super::progress::Saga;
+use super::table::SagaTable;
 use super::{
-    Attempt, Cell, Config, ConfigError, End, Entry, Epoch, Member, Message, Notice, Refusal, Rejection,
-    Request, SagaId, SagaState, StepId, Timer,
+    Attempt, Cell, Config, ConfigError, End, Entry, Epoch, Member, Message, Notice, Rejection, Request,
+    RequestRefusal, SagaId, SagaState, StepId, Timer,
 };
 use crate::Payload;
 use crate::durable::{Journal, Limits, compact};
 use crate::id::NodeId;
 use crate::machine::{Context, Input, InputOf, Machine};
 use crate::shared::Shared;
-use table::SagaTable;
 
 /// An orchestrator of sagas: it calls the services and decides when to compensate. See [the module](super).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

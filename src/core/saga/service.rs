@@ -117,7 +117,7 @@ pub use recovery::{OWNERS, Owner};
 
 /// Not part of the public API: see `internal/hidden.rs`.
 pub(crate) mod hidden {
-    pub use super::orchestrator::recovery::{Cell, Entry};
+    pub use super::recovery::{Cell, Entry};
 }
 pub(crate) use hidden::*;
 

@@ -115,7 +115,8 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{SagaId, SagaTable, StepSet};
+use super::table::SagaTable;
+use super::{SagaId, StepSet};
 use crate::config::ConfigError;
 use crate::durable::{Identity, Journal, Limits, compact};
 use crate::id::{NodeId, RequestId, id, no_nodes_inside};

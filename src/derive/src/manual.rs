@@ -6,7 +6,7 @@
 //! has that path as its title:
 //!
 //! ```text
-//! [`WalStore`]: ../../driver/store/wal_store.rs "quorate::driver::WalStore"
+//! [`WalStore`]: ../../src/driver/store/wal_store.rs "quorate::driver::WalStore"
 //! ```
 //!
 //! The manual cannot name an item of a package that depends on `quorate`. So the title of such a link is the page that rustdoc writes,
@@ -109,7 +109,7 @@ impl Manual {
             return Ok(format!("[{label}](crate::{item})"));
         }
         if link.title.starts_with("quorate_") {
-            let all_packages = if from == INDEX { "../../.." } else { "../../.." };
+            let all_packages = if from == INDEX { "../.." } else { "../../.." };
             return Ok(format!("[{label}]({all_packages}/{})", link.title));
         }
         // rustdoc has no page for an example or a script, so the reader gets its path.

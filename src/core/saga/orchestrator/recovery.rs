@@ -8,7 +8,6 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-use super::table::SagaTable;
 use crate::Payload;
 use crate::durable::{
     DurableState, IDENTITY, Identity, Image, JOURNAL, Record, Recover, RecoverError, read_cell, replay,
@@ -17,6 +16,7 @@ use crate::id::CellId;
 use crate::machine::Context;
 use crate::saga::config::find_unchanged;
 use crate::saga::progress::Saga;
+use crate::saga::table::SagaTable;
 use crate::saga::{Epoch, Event, Member, Orchestrator, SagaId, SagaState};
 
 /// The cell of the epoch.

@@ -12,7 +12,7 @@ use core::hash::{Hash, Hasher};
 use core::mem;
 use core::ops::RangeBounds;
 
-use crate::saga::SagaId;
+use super::SagaId;
 
 #[derive(Clone)]
 pub(super) struct SagaTable<S> {
