@@ -169,7 +169,7 @@ fn a_message_longer_than_the_buffers_of_a_socket_arrives() {
             (options.limits.keep_alive, options.limits.connect_timeout) = (PATIENCE, PATIENCE);
             options.resolver = Resolver::new(move |_, _| Ok(vec![other]));
             let (handle, notices) = driver::start_recovered(options, Relay, MemoryStore::new()).unwrap();
-            handle.set_peer(hosts[1 - at].id, "other:1".parse::<Endpoint>().unwrap()).unwrap();
+            handle.set_peer(hosts[1 - at].id, "other:1".parse::<driver::Endpoint>().unwrap()).unwrap();
             (handle, notices)
         });
         for text in [&text, "end"] {

@@ -78,6 +78,8 @@ fn record_that_fits(image: &mut Image<u32, u32>, entropy: &mut Rng) -> Record<u3
     }
 }
 
+type EntryTable<'a> = redb::Table<'a, (u8, u64), &'static [u8]>;
+
 #[test]
 fn a_missing_or_misplaced_entry_is_found_on_reading() {
     let directory = tempfile::tempdir().unwrap();
@@ -85,7 +87,7 @@ fn a_missing_or_misplaced_entry_is_found_on_reading() {
     let records: Vec<_> = (1..=5).map(|index| Record::append(log, index, 7)).collect();
     OldStore::create::<u32, u32>(directory.path(), IDENTITY, &records);
     let store = open(directory.path()).unwrap();
-    let tamper = |store: &Disk, change: &dyn Fn(&mut redb::Table<'_, (u8, u64), &'static [u8]>)| {
+    let tamper = |store: &Disk, change: &dyn Fn(&mut EntryTable<'_>)| {
         let write = store.database.begin_write().unwrap();
         change(&mut write.open_table(ENTRIES).unwrap());
         write.commit().unwrap();
