@@ -8,12 +8,7 @@ use syn::{Attribute, Data, DeriveInput, Error, Fields, Path, Result};
 
 pub(crate) fn implement(input: &DeriveInput) -> Result<TokenStream> {
     let DeriveInput { ident, vis, generics, data, attrs } = input;
-    let fields = match data {
-        Data::Struct(data) if matches!(data.fields, Fields::Named(_)) && !data.fields.is_empty() => {
-            &data.fields
-        }
-        _ => return Err(Error::new(ident.span(), "a record is a struct with named fields")),
-    };
+    let fields = named_fields(ident, data)?;
     if !generics.params.is_empty() {
         return Err(Error::new(generics.span(), "a record has no generic parameters: name the types"));
     }
@@ -86,6 +81,15 @@ pub(crate) fn implement(input: &DeriveInput) -> Result<TokenStream> {
             }
         }
     })
+}
+
+fn named_fields<'a>(record: &Ident, data: &'a Data) -> Result<&'a Fields> {
+    match data {
+        Data::Struct(data) if matches!(data.fields, Fields::Named(_)) && !data.fields.is_empty() => {
+            Ok(&data.fields)
+        }
+        _ => Err(Error::new(record.span(), "a record is a struct with named fields")),
+    }
 }
 
 /// `DueAt` for `due_at`.

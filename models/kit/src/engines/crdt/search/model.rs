@@ -13,7 +13,7 @@ use crate::usage::is_memory_nearly_full;
 const RULES: &str = "the rules of a replicated type";
 
 /// Explores all histories within `bounds` by stateright's breadth-first search, so that a violating one is a shortest one.
-pub(in crate::engines::crdt) fn explore<R: Replicated>(
+pub(in super::super) fn explore<R: Replicated>(
     subject: R,
     tested: Arc<Tested>,
     bounds: Bounds,
