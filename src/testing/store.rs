@@ -81,4 +81,8 @@ impl<S: Store<String, String>> BlockingStore<String, String> for DriverStore<S> 
     fn space(&self) -> DiskSpace {
         DiskSpace::UNKNOWN
     }
+
+    fn corruption(_: &StoreError) -> Option<String> {
+        None
+    }
 }

@@ -44,11 +44,8 @@ pub trait BlockingStore<V, E>: OwnedState<V, E> {
     fn space(&self) -> DiskSpace;
 
     /// Describes `error`, if it means that [`fetch`](Self::fetch) has found a corrupt entry. A replica can replace such an entry,
-    /// whereas any other error stops the node. By default, no error is corruption.
-    fn corruption(error: &Self::Error) -> Option<String> {
-        let _ = error;
-        None
-    }
+    /// whereas any other error stops the node.
+    fn corruption(error: &Self::Error) -> Option<String>;
 }
 
 /// The size of a store, as far as the store knows it.
@@ -92,5 +89,9 @@ impl<V: Clone, E: Clone> BlockingStore<V, E> for Image<V, E> {
 
     fn space(&self) -> DiskSpace {
         DiskSpace::UNKNOWN
+    }
+
+    fn corruption(_: &ApplyError) -> Option<String> {
+        None
     }
 }

@@ -31,6 +31,14 @@ pub struct InboundStream {
     replied_at: Option<Time>,
 }
 
+impl InboundStream {
+    /// The peer, from its first frame on.
+    #[must_use]
+    pub const fn sender(&self) -> Option<NodeId> {
+        self.provenance.sender()
+    }
+}
+
 /// What to do with a connection after [`WireNode::receive_stream`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "a connection with bad bytes must be closed"]

@@ -184,6 +184,7 @@ impl<M: Hosted> Net<M> {
         for bytes in packet.chunks(7) {
             assert_ne!(host.node.receive_stream(stream, bytes, self.now), StreamStep::Close);
         }
+        assert_eq!(stream.sender(), Some(from));
     }
 
     /// Runs until `found` returns something, at most for `timeout`.
