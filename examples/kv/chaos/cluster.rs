@@ -124,13 +124,17 @@ impl Cluster {
         self.wait("the new version", || self.nodes[seat].active().map(drop))
     }
 
-    /// Restarts a killed node with the present program, at the level and the version that the old release has
-    /// activated.
-    pub(super) fn upgrade_on_trial(&mut self, seat: usize) -> Result<(), Verdict> {
+    /// Notes the level and the version that the old release activates. Call it before the first kill, because a
+    /// cluster activates neither while a member is down.
+    pub(super) fn hold_old_version(&mut self) -> Result<(), Verdict> {
         if self.held.is_none() {
-            let running = &self.nodes[(seat + 1) % SEATS];
-            self.held = Some(self.wait("the old version", || running.active())?);
+            self.held = Some(self.wait("the old version", || self.nodes[0].active())?);
         }
+        Ok(())
+    }
+
+    /// Restarts a killed node with the present program, at the level and the version that are held.
+    pub(super) fn upgrade_on_trial(&mut self, seat: usize) -> Result<(), Verdict> {
         self.nodes[seat].old = None;
         self.restart(&[seat])
     }

@@ -125,7 +125,11 @@ impl Fault {
         let (inward, outward) = (followers.map(|from| (from, leader)), followers.map(|to| (leader, to)));
         match self {
             KillLeader | KillFollower | Kill(_) | Replace => cluster.kill(&[seat]),
-            Upgrade(_) | TrialUpgrade(_) | RollBack(_) => cluster.kill(&[seat]),
+            Upgrade(_) | RollBack(_) => cluster.kill(&[seat]),
+            TrialUpgrade(_) => {
+                cluster.hold_old_version()?;
+                cluster.kill(&[seat]);
+            }
             RestartLeader => cluster.restart(&[seat])?,
             KillAll => cluster.restart_all()?,
             StopLeader => cluster.stop(seat)?,
