@@ -306,9 +306,9 @@ impl<S: Application> Replica<S> {
     fn judge_digests(&mut self, index: Index, cx: &mut impl Context<Self>) {
         let Some(own) = self.digests.report(self.raft().id(), index) else { return };
         if self.is_majority(index, |digest| digest == own) {
-            // A majority agrees with us, so the leader that we differed from is the wrong one. But if it has
-            // never replied, its release may lack disputes, and then it never learns that. Keep our suspicion
-            // while it leads, so that the divergence shows in at least one node's status.
+            // A majority agrees with us, so the leader whose digest differed from ours has the wrong state. If
+            // that leader has never replied to our dispute, it may not know this, and would report nothing.
+            // So we stay suspected while it leads, and the divergence shows in at least one node's status.
             let is_informed = |leader| {
                 self.digests.reports.contains_key(&leader)
                     || self.raft().leader().is_some_and(|it| it != leader)

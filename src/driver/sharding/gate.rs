@@ -56,8 +56,9 @@ impl Guard for SharedGate {
         match standing {
             Standing::Member => Admitted::All,
             Standing::Unproven => Admitted::NotesAnd(MAP),
-            // A sender without an origin runs an earlier release. Tell the operator to upgrade it, rather
-            // than that it belongs to another cluster.
+            // Every supported release sends an origin, which names the sender's cluster (see the core's
+            // `systems/sharding/gate.rs`). So a sender without one needs an upgrade, and we report that
+            // instead of a foreign cluster.
             Standing::Stranger if origin.is_none() => {
                 self.report_outdated(from);
                 Admitted::Nothing
