@@ -2,8 +2,9 @@
 //!
 //! A step concerns one saga, and looks it up about a dozen times. Among many sagas, a search of the tree for
 //! each look-up would cost more than the rest of the step. So the tree only maps ids to slots, and the table
-//! remembers the slot of one saga, which is then *in focus*. The slots and the focus depend on the history of
-//! the table, which the model checker must not see, so equality and hashing ignore them.
+//! remembers the slot of one saga, which is then *in focus*. A large table also caches the slots of the sagas
+//! that were in focus before. The slots, the focus and the cache depend on the history of the table, which the
+//! model checker must not see, so equality and hashing ignore them.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -14,6 +15,9 @@ use core::ops::RangeBounds;
 
 use super::SagaId;
 
+/// A smaller table has no cache: its tree is quick to search, and the model checker clones it often.
+const CACHED_MIN: usize = 16;
+
 #[derive(Clone)]
 pub(super) struct SagaTable<S> {
     /// The position of each saga in `slots`.
@@ -22,18 +26,36 @@ pub(super) struct SagaTable<S> {
     slots: Vec<(SagaId, S)>,
     /// The slot that a look-up tries first. Any value is valid, because the look-up compares the id there.
     focus: usize,
+    /// Earlier values of `focus`, indexed by the low bits of the saga's id. Any value is valid here too.
+    cache: Vec<usize>,
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "the methods have the signatures of a map")]
 impl<S> SagaTable<S> {
     pub(super) const fn new() -> Self {
-        Self { by_id: BTreeMap::new(), slots: Vec::new(), focus: 0 }
+        Self { by_id: BTreeMap::new(), slots: Vec::new(), focus: 0, cache: Vec::new() }
     }
 
     /// Makes the next look-ups of `id` take constant time.
     #[inline]
     pub(super) fn focus(&mut self, id: SagaId) {
+        if self.slots.len() < CACHED_MIN {
+            self.focus = self.slot_of(id).unwrap_or(self.focus);
+        } else {
+            self.focus_through_cache(id);
+        }
+    }
+
+    #[inline(never)]
+    fn focus_through_cache(&mut self, id: SagaId) {
+        if self.cache.len() < self.slots.len() {
+            self.cache.resize(self.slots.len().next_power_of_two(), 0);
+        }
+        #[allow(clippy::cast_possible_truncation, reason = "only the low bits are used")]
+        let line = id.0 as usize & (self.cache.len() - 1);
+        self.focus = self.cache[line];
         self.focus = self.slot_of(id).unwrap_or(self.focus);
+        self.cache[line] = self.focus;
     }
 
     #[inline]
@@ -148,16 +170,22 @@ mod tests {
         let mut map = BTreeMap::new();
         for turn in 0..3000_u64 {
             let random = turn.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(23) ^ (turn / 7);
-            let id = SagaId(random % 13);
-            match random / 13 % 6 {
+            // About half of the ids are in use, so the size hovers around `CACHED_MIN`.
+            let id = SagaId(random % 31);
+            match random / 31 % 6 {
                 0 | 1 => assert_eq!(table.insert(id, turn), map.insert(id, turn)),
                 2 | 3 => assert_eq!(table.remove(&id), map.remove(&id)),
-                4 => table.focus(id),
+                4 => {
+                    table.focus(id);
+                    let in_focus = table.slots.get(table.focus).is_some_and(|(found, _)| *found == id);
+                    assert_eq!(in_focus, map.contains_key(&id));
+                }
                 _ => assert!(table.iter_mut().eq(map.iter_mut())),
             }
             assert!(table.iter().eq(map.iter()));
             assert!(table.range(id..).eq(map.range(id..)));
-            assert!((0..13).map(SagaId).all(|id| table.get(&id) == map.get(&id)));
+            assert!((0..31).map(SagaId).all(|id| table.get(&id) == map.get(&id)));
         }
+        assert!(!table.cache.is_empty());
     }
 }

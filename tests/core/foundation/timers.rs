@@ -39,8 +39,8 @@ fn timers_agree_with_a_map_as_they_grow_and_shrink() {
     };
     let mut timers = Timers::new();
     let mut map = BTreeMap::new();
-    // With few due times, many timers tie. 1,500 timers need a tree of three levels.
-    for (size, times) in [(40, 3), (1500, 100_000), (200, 5)] {
+    // With few due times, many timers tie. 4,500 timers need a tree of three levels.
+    for (size, times) in [(40, 3), (4500, 100_000), (200, 5)] {
         for (is_growing, sets_in_ten) in [(true, 8), (false, 2)] {
             while if is_growing { map.len() < size } else { !map.is_empty() } {
                 let (timer, due) = (below(4 * size as u64), Time(below(times)));

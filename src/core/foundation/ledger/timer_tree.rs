@@ -15,7 +15,7 @@ use core::{mem, slice};
 use crate::time::Time;
 
 /// The most timers in a leaf, and the most children of a branch.
-const NODE_MAX: usize = 32;
+const NODE_MAX: usize = 64;
 
 #[derive(Clone)]
 pub(super) struct TimerTree<T> {
@@ -295,9 +295,9 @@ mod tests {
 
     #[test]
     fn the_earliest_wanted_timer_is_found_behind_unwanted_ones() {
-        let timers = || (0..2000_u64).map(|timer| (timer, Time(timer * 7919 % 101)));
+        let timers = || (0..3000_u64).map(|timer| (timer, Time(timer * 7919 % 101)));
         let tree: TimerTree<u64> = timers().collect();
-        for modulus in [1, 2, 3, 50, 333, 1999, 5000] {
+        for modulus in [1, 2, 3, 50, 333, 2999, 5000] {
             let wanted = |timer| timer % modulus == modulus - 1;
             let candidates = timers().filter(|(timer, _)| wanted(*timer));
             assert_eq!(
