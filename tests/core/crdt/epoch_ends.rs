@@ -227,6 +227,7 @@ fn a_long_list_is_packed_with_its_ends() {
         prune(&mut network, 1, || ListOp::Push(2));
         assert!(network.delivered_bytes < 15_000, "{} bytes", network.delivered_bytes);
         let ends = |node: usize| network.peers[node].disk.get(ENDS);
+        assert!(json!(ends(AUTHOR))["Ends"]["nodes"]["1"].is_object(), "the author has stored no ends");
         assert!(ends(ABSENT) == ends(AUTHOR) && ends(0) == ends(AUTHOR));
     }
 }

@@ -45,7 +45,8 @@ fn a_wall_time_that_is_set_replaces_the_clock() {
         let _ = state.apply(&mut replica, 1).unwrap();
         state.written_at()
     };
-    assert_eq!(written_at(Replica::fresh(NodeId(1))), written_at(replica(1)));
+    let expected = Some(quorate::clock::Timestamp::at(7));
+    assert_eq!([Replica::fresh(NodeId(1)), replica(1)].map(written_at), [expected; 2]);
 }
 
 fn removal<S: DotStore<Op = MapOp<u8, O>>, O>(op: O) -> Result<(), Refusal> {

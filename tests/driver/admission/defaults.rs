@@ -64,12 +64,12 @@ impl Client {
         self.openings.load(Relaxed) > 0
     }
 
-    /// For how long the breaker refuses 200 calls a second, if the service fails for the first 2 s.
-    async fn refusals_after_a_blip(&self) -> Duration {
+    /// For how long the breaker refuses 200 calls a second, if the service fails for the first `outage`.
+    async fn refusals_after_a_blip(&self, outage: Duration) -> Duration {
         let start = Instant::now();
         let mut refused = 0;
         for _ in 0..3000 {
-            let result = self.call_with(if start.elapsed() < ms(2000) { Err(()) } else { Ok(()) }).await;
+            let result = self.call_with(if start.elapsed() < outage { Err(()) } else { Ok(()) }).await;
             refused += u32::from(matches!(result, Err(CallError::Refused(_))));
             sleep(ms(5)).await;
         }
@@ -86,7 +86,7 @@ async fn answer_after(latency: Duration) -> Result<(), ()> {
 fn two_seconds_of_failures_cost_under_five_of_refusals() {
     run(async {
         for _ in 0..10 {
-            let refused = Client::after(None).await.refusals_after_a_blip().await;
+            let refused = Client::after(None).await.refusals_after_a_blip(ms(2000)).await;
             assert!((ms(1000)..ms(5000)).contains(&refused), "{refused:?}");
         }
     });
@@ -98,7 +98,9 @@ fn an_explicit_open_time_stays_fixed() {
         let mut config = breaker::Config::default();
         config.open_for = Delay::exactly(ms(500));
         let client = Client::new(config);
-        assert_eq!(client.refusals_after_a_blip().await.as_millis().div_ceil(500), 3);
+        // The breaker first opens after 0.5 s, so five openings outlast the outage. If the open time doubled,
+        // it would refuse calls for 0.5 + 1 + 2 s.
+        assert_eq!(client.refusals_after_a_blip(ms(3000)).await.as_millis().div_ceil(500), 5);
     });
 }
 

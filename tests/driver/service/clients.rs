@@ -10,7 +10,7 @@ use quorate::id::{NodeId, RequestId};
 use quorate::raft::{Index, Refusal};
 use quorate::replicated::{Cause, Data, Error, StateMachine};
 use quorate::wire::{Encoding, frame};
-use quorate_core::internal::replicated::client::{CLIENT, PORT, ToNode, VERSION, encode_value};
+use quorate_core::internal::replicated::client::{CLIENT, PORT, ToClient, ToNode, VERSION, encode_value};
 use serde::{Deserialize, Serialize};
 
 use crate::loopback::{CLUSTER, eventually, runtime};
@@ -86,6 +86,7 @@ fn a_client_runs_on_tokio() {
         let client = ClientSetup::new(CLUSTER, [port.address()]).on_tokio().start::<Tally<u8>>().unwrap();
         assert_eq!(client.write(0).await, Ok(1));
         assert_eq!(client.read(2).await.as_deref(), Ok("xx"));
+        assert!(tokio::runtime::Handle::current().metrics().num_alive_tasks() > 0, "the client uses threads");
     });
 }
 
@@ -146,25 +147,54 @@ fn send(stream: &mut TcpStream, message: &ToNode) -> std::io::Result<()> {
     stream.write_all(&bytes)
 }
 
+/// The messages that arrive on `stream`, until the node closes it.
+fn messages(mut stream: TcpStream) -> impl Iterator<Item = ToClient> {
+    let expected = frame::Expected { cluster: CLUSTER, receiver: CLIENT, max_body: 2 << 20 };
+    let mut decoder = frame::Decoder::new(expected);
+    let mut chunk = vec![0; 64 << 10];
+    std::iter::from_fn(move || {
+        loop {
+            match decoder.poll(|from| from == PORT).unwrap() {
+                Some(frame) if frame.is_keep_alive() => {}
+                Some(frame) => return Some(frame.message::<ToClient>().unwrap()),
+                None => {
+                    let length = stream.read(&mut chunk).ok().filter(|length| *length > 0)?;
+                    decoder.push(&chunk[..length]);
+                }
+            }
+        }
+    })
+}
+
 #[test]
 fn a_client_that_reads_nothing_does_not_starve_another() {
     let (service, port) = serve::<Tally<u8>>(false);
+    eventually("the node welcomes clients", || service.health().is_ready());
     let mut deaf = TcpStream::connect(port.address()).unwrap();
     send(&mut deaf, &ToNode::Hello { version: VERSION, application: String::new() }).unwrap();
     let query = encode_value(Encoding::Checked, &(1_usize << 20)).unwrap();
-    // The answers would take 2 GB.
-    for id in (0..2000).map(RequestId) {
+    // The answers would take 1 GB. The node accepts 1,024 open requests, so it reads all of these.
+    for id in (0..1000).map(RequestId) {
         send(&mut deaf, &ToNode::Read { id, timeout: Duration::MAX, query: query.clone() }).unwrap();
     }
+    // The node submits requests in order, so this session shows that it has submitted all the reads.
+    send(&mut deaf, &ToNode::OpenSession { id: RequestId(1000) }).unwrap();
+    eventually("the node has answered", || {
+        let status = service.status().wait().unwrap();
+        status.sessions > 0 && status.pending == 0
+    });
     let client = connect::<Tally<u8>>(&port);
     assert_eq!(client.write(0).wait(), Ok(1));
     assert_eq!(client.read(1 << 20).wait().map(|answer| answer.len()), Ok(1 << 20));
 
-    eventually("the node has answered", || service.status().wait().unwrap().pending == 0);
-    drop(port);
-    let mut received = Vec::new();
-    _ = deaf.read_to_end(&mut received);
-    assert!(received.len() < 64 << 20, "{} bytes were kept for the client", received.len());
+    // The node drops `deaf` after 10 s. If `client` had to wait for that, some results are missing.
+    let results =
+        messages(deaf).filter(|it| matches!(it, ToClient::Answered { .. } | ToClient::Failed { .. }));
+    let is_answer: Vec<_> = results.take(1000).map(|it| matches!(it, ToClient::Answered { .. })).collect();
+    assert_eq!(is_answer.len(), 1000, "the node has closed the connection");
+    // The node keeps 16 MiB of answers, the socket buffers take a few more, and the other reads fail.
+    let answers = is_answer.iter().filter(|it| **it).count();
+    assert!(answers < 64, "{answers} answers of 1 MiB were kept for the client");
 }
 
 /// The response to a command is a text of that length.
@@ -238,6 +268,11 @@ fn a_stopped_node_closes_its_port() {
     assert_eq!(client.write(0).wait(), Ok(1));
     service.shutdown();
     service.join().unwrap();
+    // A timeout does not count, because a listener that is still open causes one once its backlog is full.
+    eventually("the port refuses connections", || {
+        TcpStream::connect_timeout(&port.address(), Duration::from_secs(10))
+            .is_err_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
+    });
     let result = client.with_timeout(Duration::from_millis(100)).read(0).wait();
     assert_eq!(result, Err(Error::NotApplied(Cause::Unreachable)));
 }

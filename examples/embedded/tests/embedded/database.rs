@@ -38,6 +38,7 @@ impl DiskStateMachine for Fragile {
     type Response = ();
     type Reader = Arc<Database>;
     type Options = ();
+    const VERSION: u32 = 2;
 
     fn open(directory: &Path, (): &()) -> Fallible<(Self, Arc<Database>, Option<Vec<u8>>)> {
         Map::open(directory, &()).map(|(map, reader, stamp)| (Self(map), reader, stamp))

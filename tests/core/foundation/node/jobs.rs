@@ -114,7 +114,8 @@ enum Event {
 }
 
 proptest! {
-    /// The reference counts the replacements: a load must see all that were requested before it.
+    /// The reference counts the replacements: a load must see all that were requested before it. It may see
+    /// later ones only if they share a batch with the last of those.
     #[test]
     fn loads_and_writes_keep_their_order_on_any_schedule(
         events in prop::collection::vec(
@@ -126,9 +127,13 @@ proptest! {
         let mut disk = Image::default();
         let mut job = None;
         let mut replacements = 0;
-        let mut expected = Vec::new();
+        let mut requested = Vec::new();
+        let mut durable = Vec::<u64>::new();
         let mut loaded = Vec::new();
-        let ending = [Event::Poll, Event::FinishJob].repeat(400);
+        let drain = [Event::Poll, Event::FinishJob].repeat(400);
+        // A write could overtake only the loads that do not fit into one round, and random schedules rarely
+        // have that many.
+        let ending = [drain.clone(), vec![Event::Load; 40], vec![Event::Replace], drain].concat();
         for event in [Event::Replace].into_iter().chain(events).chain(ending) {
             match event {
                 Event::Replace => {
@@ -137,7 +142,7 @@ proptest! {
                     node.request(records.map(Effect::Persist).into_iter().chain([mark(replacements)]).collect(), NOW);
                 }
                 Event::Load => {
-                    expected.push(replacements);
+                    requested.push(replacements);
                     node.request(vec![LOAD], NOW);
                 }
                 Event::Poll => match node.poll(NOW) {
@@ -146,12 +151,16 @@ proptest! {
                     Some(TypedAction::Notify(Observation::Loaded(_, entries))) => loaded.extend(entries),
                     _ => {}
                 },
-                Event::FinishJob => job.take().into_iter().for_each(|job| node.done(job.run(&mut disk).unwrap(), NOW)),
+                Event::FinishJob => {
+                    if let Some(job) = job.take() {
+                        node.done(job.run(&mut disk).unwrap(), NOW);
+                        durable.extend(disk.entry(LOG, 1).copied());
+                    }
+                }
             }
         }
         prop_assert_eq!(disk.entry(LOG, 1), Some(&replacements));
-        prop_assert_eq!(loaded.len(), expected.len());
-        // One batch may also hold records that were emitted after a load.
-        prop_assert!(loaded.iter().zip(&expected).all(|(found, least)| found >= least));
+        let first_durable = |least: u64| durable.iter().copied().find(|number| *number >= least).unwrap();
+        prop_assert_eq!(loaded, requested.into_iter().map(first_durable).collect::<Vec<_>>());
     }
 }

@@ -9,7 +9,7 @@ use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::saga::workflow::{
     Call, Command, Config, Engine, Member, Notice, Plan, PlanStep, Request, Returned, Status, WallTime, Work,
 };
-use quorate::saga::{Kind, StepId, Version};
+use quorate::saga::{Action, Kind, StepId, Version};
 use quorate::testing::WireCluster;
 use quorate::time::Time;
 
@@ -48,8 +48,12 @@ fn a_refused_charge_undoes_the_reservation() -> Result<(), Box<dyn std::error::E
     };
     shop[0].request(stamped(run, cluster.now()), cluster.now());
     let mut status = None;
+    let mut undone = Vec::new();
     cluster.run(Duration::from_secs(15), &mut shop, |node, notice, now| match notice {
         Notice::Call(call) => {
+            if call.action == Action::Undo {
+                undone.push(call.step);
+            }
             if let Some(returned) = call_service(&call, call.call_key()) {
                 node.request(stamped(call.answer(returned), now), now);
             }
@@ -61,6 +65,7 @@ fn a_refused_charge_undoes_the_reservation() -> Result<(), Box<dyn std::error::E
         }
         _ => {}
     });
+    assert_eq!(undone, [StepId(0)]);
     assert_eq!(status, Some(Status::Compensated));
     Ok(())
 }

@@ -61,8 +61,8 @@ fn a_restart_aborts_work_without_a_vote() {
         let branches = vec![(NodeId(1), -50), (NodeId(2), 50)];
         let begin = coordinator::Request::Begin { id, mode: Mode::PresumedAbort, branches };
         nodes[0].request(Either::Left(begin), cluster.now());
-        for (duration, is_frozen) in [(Duration::from_millis(100), crashes), (Duration::from_secs(30), false)]
-        {
+        let moment = Duration::from_millis(100);
+        for (duration, is_frozen) in [(moment, crashes), (moment, false), (Duration::from_secs(30), false)] {
             cluster.run(duration, &mut nodes, |node, notice, now| match notice {
                 either::Notice::Right(notice) => {
                     let me = node.identity().node;
@@ -74,6 +74,10 @@ fn a_restart_aborts_work_without_a_vote() {
                 either::Notice::Left(coordinator::Notice::Decided { outcome, .. }) => outcomes.push(outcome),
                 _ => {}
             });
+            if crashes {
+                // The work is gone a moment after the restart, long before a timeout could have aborted it.
+                assert_eq!(banks[1].prepared.len(), usize::from(is_frozen));
+            }
             if is_frozen {
                 nodes[1] = cluster.start(NodeId(1), role(NodeId(1))).unwrap();
             }

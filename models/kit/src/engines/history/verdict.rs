@@ -202,3 +202,21 @@ impl fmt::Display for UnsupportedHistory {
 }
 
 impl std::error::Error for UnsupportedHistory {}
+
+#[cfg(test)]
+mod tests {
+    use super::Undecided;
+
+    /// A history that reaches one of these limits needs too much memory for a test.
+    #[test]
+    fn the_limits_on_calls_and_overlap_are_not_called_a_budget() {
+        for (undecided, limit) in
+            [(Undecided::too_many_calls(), "4,294,967,295"), (Undecided::too_much_overlap(), "67,108,864")]
+        {
+            assert!(
+                matches!(&undecided, Undecided::TooLarge { reason } if reason.contains(limit)),
+                "{undecided:?}"
+            );
+        }
+    }
+}
