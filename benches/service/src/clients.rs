@@ -1,17 +1,11 @@
 //! The protocols of kv and etcd, each with as little work as possible: the generator shares the cores with the servers.
 
 use std::io::Write;
-use std::path::Path;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::encoding::{WireType, encode_key, encode_varint};
-use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use crate::Result;
 
@@ -76,8 +70,6 @@ impl Redis {
     }
 }
 
-/// Clones share the connection.
-#[derive(Clone)]
 pub struct Etcd(h2::client::SendRequest<Bytes>);
 
 impl Client for Etcd {
@@ -98,7 +90,7 @@ impl Client for Etcd {
 
 impl Etcd {
     /// Returns once the server has replied on this connection.
-    pub async fn open(stream: impl AsyncRead + AsyncWrite + Unpin + 'static) -> Result<Self> {
+    pub async fn open(stream: TcpStream) -> Result<Self> {
         // The default windows of 64 KiB would limit a connection with many requests.
         let mut builder = h2::client::Builder::new();
         builder.initial_window_size(1 << 20).initial_connection_window_size(64 << 20);
@@ -107,20 +99,6 @@ impl Etcd {
         tokio::task::spawn_local(connection);
         pings.ping(h2::Ping::opaque()).await?;
         Ok(Self(requests))
-    }
-
-    /// As [`open`](Self::open), with mutual TLS. The script has written the files in `keys`.
-    #[allow(deprecated, reason = "rustls has deprecated each way to choose ring")]
-    pub async fn open_secure(stream: TcpStream, keys: &Path) -> Result<Self> {
-        let mut roots = RootCertStore::empty();
-        roots.add(CertificateDer::from_pem_file(keys.join("ca.pem"))?)?;
-        let chain = vec![CertificateDer::from_pem_file(keys.join("etcd.pem"))?];
-        let key = PrivateKeyDer::from_pem_file(keys.join("etcd.key"))?;
-        let mut config =
-            ClientConfig::builder().with_root_certificates(roots).with_client_auth_cert(chain, key)?;
-        config.alpn_protocols = vec![b"h2".to_vec()];
-        let name = stream.peer_addr()?.ip().into();
-        Self::open(TlsConnector::from(Arc::new(config)).connect(name, stream).await?).await
     }
 
     /// A unary gRPC call, whose message has these fields, numbered from 1.

@@ -1,7 +1,9 @@
 //! A closed-loop load generator: each client has one request in progress. The script `run` calls it.
 //!
-//! With `resp` and `grpc`, each client has its own connection. With `grpc-tls` and `client`, all share one, as the tasks
-//! of a front end do. Every reply is checked, and an error ends the run. The result is one line of JSON.
+//! With `resp` and `grpc`, each client has its own connection. With `client`, all share one, as the tasks of a
+//! front end do. Every reply is checked, and an error ends the run. The result is one line of JSON.
+//!
+//! `etcd-load.go` generates the same load through etcd's own client, so change both together.
 
 mod clients;
 mod store;
@@ -18,7 +20,7 @@ const MAX_KEYS: usize = 10_000;
 /// Large values get fewer keys.
 const MAX_BYTES: usize = 32 << 20;
 const USAGE: &str =
-    "usage: load resp|grpc|grpc-tls|client ADDRESS KEYS_DIR fill|put|get|ping CLIENTS SECONDS VALUE_BYTES
+    "usage: load resp|grpc|client ADDRESS KEYS_DIR fill|put|get|ping CLIENTS SECONDS VALUE_BYTES
        load node ID PORT KEYS_DIR DIR";
 
 #[derive(Clone, Copy, PartialEq)]
@@ -78,10 +80,6 @@ async fn generate(protocol: &str, address: &str, keys: &Path, load: &Load) -> Re
     match protocol {
         "resp" => measure(load, async || Redis::open(connect(address).await?).await).await,
         "grpc" => measure(load, async || Etcd::open(connect(address).await?).await).await,
-        "grpc-tls" => {
-            let shared = Etcd::open_secure(connect(address).await?, keys).await?;
-            measure(load, async || Ok(shared.clone())).await
-        }
         "client" => {
             let shared = store::connect(address, keys).await?;
             measure(load, async || Ok(shared.clone())).await
