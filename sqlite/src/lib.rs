@@ -91,7 +91,8 @@
 //!   - One statement or migration raises an `AUTOINCREMENT` counter to `i64::MAX` without inserting that id,
 //!     and then needs a higher id. A row that `OR IGNORE` skips can do that, and so can an update of
 //!     `sqlite_sequence`.
-//! - Only the SQLite that `rusqlite` bundles is supported. Do not link the system's library instead.
+//! - Only the SQLite that `rusqlite` bundles is supported. Do not link the system's library instead: with a
+//!   version before 3.55, a migration may accept rows that violate a foreign key.
 //! - The [`Pool`] runs up to 32 queries concurrently. Further ones wait for up to 30 s, and then fail.
 //! - Writes pause during each checkpoint of the WAL, which copies about 8 MiB and fsyncs the database.
 //! - The WAL has up to 80 MiB. Writes then wait up to 3 s for older queries. A longer query, or a copy, lets the WAL grow further.

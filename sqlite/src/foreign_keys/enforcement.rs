@@ -19,9 +19,6 @@ use rusqlite::Connection;
 use super::{KeyColumn, Name, pragma_rows};
 use crate::guards::tokens;
 
-/// Earlier versions of SQLite have further bugs that leave orphans. The bundled version is recent enough, but
-/// the environment of a build can select the system's library instead.
-const MIN_SQLITE_VERSION: i32 = 3_055_000;
 const QUOTES: [char; 3] = ['"', '\'', '`'];
 /// FTS5 and R-tree name their internal tables `<virtual table>_<suffix>`. The guards refuse other modules
 /// that store data.
@@ -33,9 +30,6 @@ pub(super) fn is_exact(
     connection: &Connection,
     keys: &BTreeMap<Name, Vec<KeyColumn>>,
 ) -> rusqlite::Result<bool> {
-    if rusqlite::version_number() < MIN_SQLITE_VERSION {
-        return Ok(false);
-    }
     let virtual_tables = virtual_tables(connection)?;
     if virtual_tables.iter().any(Name::may_hide_pragma) {
         return Ok(false);
