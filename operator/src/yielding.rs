@@ -17,8 +17,9 @@ pub(crate) struct Yielding {
     pub(crate) name: &'static str,
 }
 
-/// Renames and hides each of our options whose name the program uses too. Two options with the same name would
-/// make clap panic.
+/// Renames and hides each of our options whose name the program uses too. With two options of the same name,
+/// clap panics only in a debug build. In a release build, it gives the value to the first one, and the other
+/// silently keeps its default.
 ///
 /// Pass this to `Command::defer`, because the program may add its option after ours. A command keeps only one
 /// deferred function, so this one checks all of our options.
