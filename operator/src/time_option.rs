@@ -31,10 +31,9 @@ impl TimeOption {
     }
 }
 
-/// Parses a duration such as `500ms` or `1.5s`. A number without a unit means milliseconds.
+/// Parses a duration such as `500ms` or `1.5s`.
 fn parse(text: &str, permitted: &RangeInclusive<Duration>) -> Result<Duration, String> {
-    let time = text.parse().map(Duration::from_millis).or_else(|_| parse_duration(text));
-    time.ok().filter(|time| permitted.contains(time)).ok_or_else(|| {
+    parse_duration(text).ok().filter(|time| permitted.contains(time)).ok_or_else(|| {
         format!("give a time from {:?} to {:?}, such as 500ms or 1.5s", permitted.start(), permitted.end())
     })
 }

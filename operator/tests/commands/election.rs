@@ -28,7 +28,7 @@ fn other_timeouts_follow_the_election_timeout() {
     // In milliseconds: the shortest and the longest timeout, the heartbeat, and the timeouts of disk, request and connection.
     for (time, expected) in [
         ("150ms", [150, 300, 50, 3000, 5000, 1000]),
-        ("600", [600, 1200, 200, 3000, 5000, 1000]),
+        ("600ms", [600, 1200, 200, 3000, 5000, 1000]),
         ("1.5s", [1500, 3000, 500, 6000, 7500, 1500]),
         ("10s", [10_000, 20_000, 3333, 40_000, 50_000, 10_000]),
     ] {
@@ -48,7 +48,8 @@ fn other_timeouts_follow_the_election_timeout() {
 
 #[test]
 fn an_unusable_election_timeout_is_refused() {
-    for time in ["0", "2", "49ms", "11s", "1m", "-1s", "NaNs", "1e30s", "99999999999999999999999", "s", ""] {
+    for time in ["0", "600", "49ms", "11s", "1m", "-1s", "NaNs", "1e30s", "99999999999999999999999", "s", ""]
+    {
         assert_contains(&setup(time).unwrap_err(), "give a time from 50ms to 10s");
     }
 }

@@ -25,7 +25,7 @@ fn the_retry_interval_follows_the_request_timeout() {
     for (options, expected) in [
         ("", [5000, 250, 3000]),
         ("--request-timeout 2s", [2000, 100, 3000]),
-        ("--request-timeout 200", [200, 10, 3000]),
+        ("--request-timeout 200ms", [200, 10, 3000]),
         ("--request-timeout 50s", [50_000, 250, 3000]),
         ("--request-timeout 4s --election-timeout 1.5s", [4000, 200, 6000]),
     ] {
@@ -38,7 +38,7 @@ fn the_retry_interval_follows_the_request_timeout() {
 
 #[test]
 fn an_unusable_request_timeout_is_refused() {
-    for time in ["2", "199ms", "51s", "1m"] {
+    for time in ["200", "199ms", "51s", "1m"] {
         assert_contains(&parse(&format!("--request-timeout {time}")).unwrap_err(), "from 200ms to 50s");
     }
 }
