@@ -7,55 +7,43 @@ use quorate::driver::service::{BackupError, NewerSource};
 use quorate::driver::{NodeError, StartError};
 
 /// Why a command failed. `Debug` prints the same text as `Display`, so `main` can return it.
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// An option is invalid. Nothing was changed.
+    #[error("{0}")]
     Invalid(String),
     /// The command would overwrite this file or directory. Nothing was changed.
+    #[error("{} exists, and is never overwritten: move it, or choose another path", .0.display())]
     Exists(PathBuf),
     /// No node runs in this directory.
+    #[error(
+        "no node answers in {}: start it, or correct --dir. A node that was just started answers once its \
+         store is open; its output shows whether it has failed",
+        .0.display()
+    )]
     NotRunning(PathBuf),
     /// The running node has refused or failed a request.
+    #[error("{0}")]
     Refused(String),
     /// The command has stopped waiting. The text names the state that remains.
+    #[error("{0}")]
     TimedOut(String),
     /// A store could not be created, or a node did not start.
+    #[error("{0}")]
     Start(StartError),
     /// The node has stopped because of a failure.
+    #[error("the node has stopped: {0}")]
     Node(NodeError),
     /// A backup or a store could not be read or restored.
+    #[error(fmt = fmt::Display::fmt)]
     Backup(BackupError),
     /// The operating system has failed an action, which the text names.
+    #[error("cannot {0}: {1}")]
     Io(String, io::Error),
     /// The inspection has found damage in the store in this directory.
+    #[error("the store in {} is damaged", .0.display())]
     Damaged(PathBuf),
-}
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Invalid(text) | Self::Refused(text) | Self::TimedOut(text) => f.write_str(text),
-            Self::Exists(path) => {
-                write!(
-                    f,
-                    "{} exists, and is never overwritten: move it, or choose another path",
-                    path.display()
-                )
-            }
-            Self::NotRunning(directory) => {
-                write!(
-                    f,
-                    "no node answers in {}: start it, or correct --dir. A node that was just started answers once its store is open; its output shows whether it has failed",
-                    directory.display()
-                )
-            }
-            Self::Damaged(directory) => write!(f, "the store in {} is damaged", directory.display()),
-            Self::Start(error) => error.fmt(f),
-            Self::Node(error) => write!(f, "the node has stopped: {error}"),
-            Self::Backup(error) => error.fmt(f),
-            Self::Io(action, error) => write!(f, "cannot {action}: {error}"),
-        }
-    }
 }
 
 impl fmt::Debug for Error {
@@ -63,8 +51,6 @@ impl fmt::Debug for Error {
         fmt::Display::fmt(self, f)
     }
 }
-
-impl std::error::Error for Error {}
 
 impl From<String> for Error {
     fn from(text: String) -> Self {

@@ -24,16 +24,20 @@ const POOLER_REFUSALS: [&str; 9] = [
 ];
 
 /// Why a call of the database failed. Its text includes the server's message.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// The connection or a statement failed.
-    Database(tokio_postgres::Error),
+    #[error(fmt = describe_database)]
+    Database(#[source] tokio_postgres::Error),
     /// Your function returned this error of its own.
-    Application(ResourceError),
+    #[error(fmt = fmt::Display::fmt)]
+    Application(#[source] ResourceError),
     /// The call took longer than this [timeout](crate::Options::timeout). It may have taken effect.
+    #[error("the database did not answer within the timeout of {0:?}")]
     Timeout(Duration),
     /// The server has `max_prepared_transactions = 0`.
+    #[error("max_prepared_transactions is 0: raise it, and restart the server")]
     PreparingDisabled,
     /// Your function committed or rolled back, so its changes may remain. After a commit, this replaces any later error of the function.
     /// `RESET ALL` has the same result, because it removes the setting that marks the transaction.
@@ -41,26 +45,44 @@ pub enum Error {
     /// The abort of such a branch is [not retryable](BranchEnded). But its caller learns only the first cause of an abort: a timeout, a lost
     /// connection, a panic or the error of a parallel prepare can hide this one. So does an error of the function after its `ROLLBACK`,
     /// although each statement between the two has committed.
+    #[error("{BranchEnded}")]
     TransactionEnded,
     /// The prepared transaction of this name is missing, and this server lacks its commit: a failover has lost it, an operator has
     /// ended it, or the server has [replaced](crate::Options::accepted_server) another. See [a lost branch](crate#a-lost-branch).
+    #[error("the prepared transaction {0} is gone, by a failover, a move or by hand: {REPAIR}")]
     Vanished(String),
     /// This field of the [options](crate::Options) is 0.
+    #[error("{0} is 0: nothing could ever run")]
     ZeroLimit(&'static str),
     /// Your function panicked, or the database was dropped during the call.
+    #[error("the function with the statements panicked, or its database was dropped")]
     Interrupted,
     /// The operating system could not create the thread of the connections.
-    Io(io::Error),
+    #[error("cannot start the thread of the connections: {0}")]
+    Io(#[source] io::Error),
     /// The wait for the synchronous standby was cancelled. The call has taken effect at the primary, but a failover may
     /// undo it.
+    #[error(
+        "the synchronous standby has not confirmed the call, so a failover may undo it: check the standby"
+    )]
     NotReplicated,
     /// A connection pooler shares the server's sessions among its clients, as pgbouncer does in transaction mode.
+    #[error(
+        "a pooler such as pgbouncer shares the server's sessions: connect directly, or set pool_mode = \
+         session"
+    )]
     SharedSessions,
     /// The prepared transaction of this name is missing, and the server cannot show whether it has committed. For example, it was
     /// promoted and then restarted. See [a lost branch](crate#a-lost-branch).
+    #[error("the prepared transaction {0} is gone, and may have committed: {REPAIR}")]
     Unproven(String),
     /// The address leads to another server or database than the one where a commit is due.
     #[non_exhaustive]
+    #[error(
+        "{branch} is due at the server {expected}, but the address leads to {found}: correct the address, or \
+         set accepted_server to {found:?} if the first one is lost for good. A resource that wraps several \
+         databases must commit only where it has prepared"
+    )]
     OtherServer {
         /// The name of the prepared transaction.
         branch: String,
@@ -71,8 +93,17 @@ pub enum Error {
     },
     /// The connection string is invalid. The parser's message is included only if it names an option, because its
     /// other messages can quote a password.
+    #[error(
+        "invalid connection string: {}: write `host=.. user=.. password='..'` or a postgresql:// URL, with \
+         only the options of tokio_postgres::Config",
+        .0.as_deref().unwrap_or("a wrong syntax or an unknown option")
+    )]
     ConnectionString(Option<String>),
     /// The connection would carry plain text to [another host](crate#connect-to-another-host).
+    #[error(
+        "the connection string names another host, and the connection would not be encrypted: pass a TLS \
+         connector to Postgres::open_with or connect_with, or set sslmode=disable if you trust the network"
+    )]
     PlainText,
 }
 
@@ -131,82 +162,18 @@ fn names_an_option(problem: &str) -> bool {
     option.is_some_and(|option| option.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_'))
 }
 
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            // `tokio_postgres` displays only the kind of error. The server's message is in its source, so
-            // append that.
-            Self::Database(error) => match error.source() {
-                Some(cause) => write!(f, "{error}: {cause}"),
-                None => error.fmt(f),
-            },
-            Self::Application(error) => error.fmt(f),
-            Self::Timeout(timeout) => {
-                write!(f, "the database did not answer within the timeout of {timeout:?}")
-            }
-            Self::PreparingDisabled => {
-                f.write_str("max_prepared_transactions is 0: raise it, and restart the server")
-            }
-            Self::TransactionEnded => BranchEnded.fmt(f),
-            Self::Vanished(name) => write!(
-                f,
-                "the prepared transaction {name} is gone, by a failover, a move or by hand: {REPAIR}"
-            ),
-            Self::Unproven(name) => write!(f, "the prepared transaction {name} is gone, and may have committed: {REPAIR}"),
-            Self::OtherServer { branch, expected, found } => write!(
-                f,
-                "{branch} is due at the server {expected}, but the address leads to {found}: correct the address, \
-                 or set accepted_server to {found:?} if the first one is lost for good. \
-                 A resource that wraps several databases must commit only where it has prepared"
-            ),
-            Self::ConnectionString(problem) => write!(
-                f,
-                "invalid connection string: {}: write `host=.. user=.. password='..'` or a postgresql:// URL, \
-                 with only the options of tokio_postgres::Config",
-                problem.as_deref().unwrap_or("a wrong syntax or an unknown option")
-            ),
-            Self::PlainText => f.write_str(
-                "the connection string names another host, and the connection would not be encrypted: \
-                 pass a TLS connector to Postgres::open_with or connect_with, \
-                 or set sslmode=disable if you trust the network",
-            ),
-            Self::ZeroLimit(field) => write!(f, "{field} is 0: nothing could ever run"),
-            Self::Interrupted => {
-                f.write_str("the function with the statements panicked, or its database was dropped")
-            }
-            Self::Io(error) => write!(f, "cannot start the thread of the connections: {error}"),
-            Self::SharedSessions => f.write_str(
-                "a pooler such as pgbouncer shares the server's sessions: connect directly, or set pool_mode = session",
-            ),
-            Self::NotReplicated => f.write_str(
-                "the synchronous standby has not confirmed the call, so a failover may undo it: check the standby",
-            ),
-        }
-    }
-}
-
-impl std::error::Error for Error {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Database(error) => Some(error),
-            Self::Application(error) => Some(error.as_ref()),
-            Self::Io(error) => Some(error),
-            _ => None,
-        }
-    }
-}
-
 /// The error with which the function of a branch votes no, for a refusal that no retry can change: `return Err(VoteNo.into())`.
 ///
 /// The statements are rolled back. The caller gets `Aborted` with the name of the resource and without a cause, which is not transient.
 /// Return this value itself: an error that wraps it is an ordinary error. So is this value in [`transaction`](crate::Postgres::transaction).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the function with the statements has refused the work")]
 pub struct VoteNo;
 
-impl fmt::Display for VoteNo {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the function with the statements has refused the work")
+/// `tokio_postgres` displays only the kind of error. The server's message is in its source, so append that.
+fn describe_database(error: &tokio_postgres::Error, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    match error.source() {
+        Some(cause) => write!(f, "{error}: {cause}"),
+        None => fmt::Display::fmt(error, f),
     }
 }
-
-impl std::error::Error for VoteNo {}

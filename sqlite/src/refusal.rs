@@ -6,7 +6,8 @@ use std::fmt;
 use rusqlite::{Error, ffi};
 
 /// The reason why a command has changed nothing. Every node finds the same one.
-#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, thiserror::Error)]
+#[error("{message}")]
 pub struct Refusal {
     message: String,
     kind: RefusalKind,
@@ -86,11 +87,3 @@ impl Refusal {
         Some(Self::of_kind(kind, message))
     }
 }
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl std::error::Error for Refusal {}

@@ -1,8 +1,8 @@
 //! `migrate`, with which a node submits at startup those of the application's migrations that its database
 //! lacks.
 
+use std::thread;
 use std::time::Duration;
-use std::{fmt, thread};
 
 use quorate::driver::service::{CommandGuard, DiskService, DiskStateMachine};
 use quorate::raft::Refusal::TooLarge;
@@ -93,22 +93,13 @@ fn has_run_at<S: SqlStateMachine>(node: &DiskService<Sqlite<S>>, number: u32, te
 }
 
 /// Why [`migrate`] has ended at the migration with this number.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum MigrationError {
     /// The migration has changed nothing.
+    #[error("migration {0} is refused: {1}")]
     Refused(u32, Refusal),
     /// The write has failed, for example because the node has stopped or a disk is full.
+    #[error("migration {0} has failed: {1}")]
     Request(u32, Error),
 }
-
-impl fmt::Display for MigrationError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Refused(number, refusal) => write!(f, "migration {number} is refused: {refusal}"),
-            Self::Request(number, error) => write!(f, "migration {number} has failed: {error}"),
-        }
-    }
-}
-
-impl std::error::Error for MigrationError {}

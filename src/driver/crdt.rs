@@ -257,16 +257,20 @@ impl<S: Syncable> RunningNode for SyncedCrdt<S> {
 }
 
 /// Why a request to a [`SyncedCrdt`] failed. Except after [`Interrupted`](Self::Interrupted), nothing has changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// The request is not possible in the present state.
+    #[error("refused: {0}")]
     Refused(Refusal),
     /// Too many requests wait for the node or its disk. Try again later.
+    #[error("too many changes wait for the node or its disk: try again later")]
     Busy,
     /// The node had stopped. [`SyncedCrdt::join`] returns the reason.
+    #[error("the replica has stopped: open it again")]
     Stopped,
     /// The node stopped before its reply. The change may be durable: read after the next start, before you repeat it.
+    #[error("the replica stopped before its reply: open it again, and read whether the change is there")]
     Interrupted,
 }
 
@@ -282,18 +286,3 @@ impl Retryable for Error {
         !matches!(self, Self::Refused(_))
     }
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Refused(reason) => write!(f, "refused: {reason}"),
-            Self::Busy => f.write_str("too many changes wait for the node or its disk: try again later"),
-            Self::Stopped => f.write_str("the replica has stopped: open it again"),
-            Self::Interrupted => f.write_str(
-                "the replica stopped before its reply: open it again, and read whether the change is there",
-            ),
-        }
-    }
-}
-
-impl core::error::Error for Error {}

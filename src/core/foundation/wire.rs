@@ -35,7 +35,6 @@ mod self_describing;
 
 use alloc::vec::Vec;
 use core::convert::Infallible;
-use core::fmt;
 
 use postcard::ser_flavors::Flavor;
 use postcard::{BufferFull, DeserializerError, SerializerError};
@@ -53,85 +52,64 @@ pub const VERSION: u8 = 1;
 const CHECKSUM_LEN: usize = 4;
 
 /// Why a value could not be encoded. The output buffer is unchanged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum EncodeError {
     /// The encoding would be longer than the limit.
+    #[error("the value takes more than {limit} bytes")]
     TooLong {
         /// The limit, in bytes.
         limit: usize,
     },
     /// The value's `Serialize` uses a feature that the format does not have, such as a sequence of unknown length.
+    #[error("the value cannot be expressed in the format")]
     Unsupported,
     /// The bytes would not decode, or would decode to another value.
+    #[error(
+        "the value does not read back as written: check its serde attributes, or use the self-describing \
+         encoding"
+    )]
     Unreadable,
 }
 
-impl fmt::Display for EncodeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::TooLong { limit } => write!(f, "the value takes more than {limit} bytes"),
-            Self::Unsupported => f.write_str("the value cannot be expressed in the format"),
-            Self::Unreadable => f.write_str(
-                "the value does not read back as written: check its serde attributes, or use the self-describing encoding",
-            ),
-        }
-    }
-}
-
-impl core::error::Error for EncodeError {}
-
 /// Why bytes could not be decoded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum DecodeError {
     /// The bytes have another format version.
+    #[error("the bytes have format version {found}, this release reads version {VERSION}")]
     UnknownVersion {
         /// The version found.
         found: u8,
     },
     /// The bytes end before the value does.
+    #[error("the bytes end before the value does")]
     Truncated,
     /// More bytes follow the value.
+    #[error("{count} bytes follow the value")]
     TrailingBytes {
         /// The number of bytes after the value.
         count: usize,
     },
     /// The bytes do not follow the format, or the type has no such value.
+    #[error("the bytes do not follow the format")]
     Malformed,
     /// The bytes decode to a value whose canonical encoding is different.
+    #[error("the bytes are not the canonical encoding of the value")]
     NotCanonical,
     /// The checksum does not match: the bytes are damaged, or belong to another place.
+    #[error("the checksum does not match: damaged or misplaced bytes")]
     Checksum,
     /// The type has changed, and would lose or misread a part of the value. See [`Encoding`].
+    #[error("the type has changed since the value was written: restore its fields and variants")]
     Lossy,
     /// A CRDT was saved with another type, and would be misread.
+    #[error("{}", crate::durable::RecoverError::ChangedType(field))]
     ChangedType {
         /// The innermost field of a `Document` that has the difference. Empty if the difference is outside any `Document`.
         field: &'static str,
     },
 }
-
-impl fmt::Display for DecodeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::UnknownVersion { found } => {
-                write!(f, "the bytes have format version {found}, this release reads version {VERSION}")
-            }
-            Self::Truncated => f.write_str("the bytes end before the value does"),
-            Self::TrailingBytes { count } => write!(f, "{count} bytes follow the value"),
-            Self::Malformed => f.write_str("the bytes do not follow the format"),
-            Self::NotCanonical => f.write_str("the bytes are not the canonical encoding of the value"),
-            Self::Checksum => f.write_str("the checksum does not match: damaged or misplaced bytes"),
-            Self::ChangedType { field } => crate::durable::RecoverError::ChangedType(field).fmt(f),
-            Self::Lossy => f.write_str(
-                "the type has changed since the value was written: restore its fields and variants",
-            ),
-        }
-    }
-}
-
-impl core::error::Error for DecodeError {}
 
 /// The size of `value` inside a message or record. `usize::MAX` if it cannot be encoded.
 pub(crate) fn encoded_bytes(value: &impl Serialize) -> usize {

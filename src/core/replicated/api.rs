@@ -350,14 +350,16 @@ pub struct Status {
 }
 
 /// How a request has failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 #[allow(clippy::exhaustive_enums, reason = "a client must handle both")]
 pub enum Error {
     /// The request has not changed the state machine, and never will. It may be repeated.
+    #[error("not applied: {0}")]
     NotApplied(Cause),
     /// The request may have taken effect, or may still do so. Repeat a write only under the same [`CommandNumber`].
+    #[error("outcome unknown: {0}")]
     Unknown(Cause),
 }
 
@@ -546,17 +548,6 @@ impl Retryable for Error {
         Self::is_transient(self)
     }
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotApplied(cause) => write!(f, "not applied: {cause}"),
-            Self::Unknown(cause) => write!(f, "outcome unknown: {cause}"),
-        }
-    }
-}
-
-impl core::error::Error for Error {}
 
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

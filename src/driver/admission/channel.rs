@@ -2,8 +2,8 @@
 //! item is rejected or dropped.
 
 use core::future::poll_fn;
+use core::mem;
 use core::task::{Poll, Waker};
-use core::{fmt, mem};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -32,24 +32,15 @@ pub struct Producer<T>(Arc<Side<T>>);
 pub struct Consumer<T>(Side<T>);
 
 /// An item that was not sent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SendError<T> {
     /// The channel is full, and its rule is [`Overflow::Refuse`].
+    #[error("the channel is full")]
     Full(T),
     /// The consumer was dropped.
+    #[error("the channel has no consumer")]
     Closed(T),
 }
-
-impl<T> fmt::Display for SendError<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Full(_) => "the channel is full",
-            Self::Closed(_) => "the channel has no consumer",
-        })
-    }
-}
-
-impl<T: fmt::Debug> core::error::Error for SendError<T> {}
 
 #[derive(Debug)]
 struct State<T> {

@@ -129,12 +129,14 @@ impl core::error::Error for NodeError {
 }
 
 /// Why a request was refused. The error returns the request; the machine did not receive it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(clippy::exhaustive_enums, reason = "callers decide by it whether to try again")]
 pub enum RequestError<R> {
     /// Too many requests wait for the machine, or too many notices for the application. Try again later.
+    #[error("too many requests or notices are waiting: try again later")]
     Full(R),
     /// The node has stopped, or is stopping.
+    #[error("the node has stopped")]
     Stopped(R),
 }
 
@@ -147,14 +149,3 @@ impl<R> Retryable for RequestError<R> {
         true
     }
 }
-
-impl<R> fmt::Display for RequestError<R> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Full(_) => f.write_str("too many requests or notices are waiting: try again later"),
-            Self::Stopped(_) => f.write_str("the node has stopped"),
-        }
-    }
-}
-
-impl<R: fmt::Debug> core::error::Error for RequestError<R> {}

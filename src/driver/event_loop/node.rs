@@ -415,14 +415,7 @@ impl<Mc: Machine> Drop for Notices<Mc> {
 }
 
 /// The node has stopped. [`Handle::join`] returns the reason.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(clippy::exhaustive_structs, reason = "it has no data")]
+#[error("the node has stopped")]
 pub struct Stopped;
-
-impl fmt::Display for Stopped {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the node has stopped")
-    }
-}
-
-impl core::error::Error for Stopped {}

@@ -31,8 +31,9 @@ type Fetched<T, E, Next> = (Result<Vec<T>, E>, Option<Next>);
 pub struct BlockingSubscription<T = StoredEvent, E = EventError>(Subscription<T, E>);
 
 /// No item has arrived in time. The subscription continues.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
+#[error("nothing has arrived in time")]
 pub struct Elapsed;
 
 impl<T: 'static, E: 'static> Fetch<T, E> {
@@ -129,11 +130,3 @@ impl<T, E> fmt::Debug for Subscription<T, E> {
         f.debug_struct("Subscription").field("buffered", &self.batch.len()).finish_non_exhaustive()
     }
 }
-
-impl fmt::Display for Elapsed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("nothing has arrived in time")
-    }
-}
-
-impl core::error::Error for Elapsed {}

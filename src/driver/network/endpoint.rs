@@ -124,16 +124,9 @@ impl ToSocketAddrs for Endpoint {
 }
 
 /// A text is not an [`Endpoint`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text:?} {problem}")]
 pub struct InvalidEndpoint {
     text: String,
     problem: &'static str,
 }
-
-impl fmt::Display for InvalidEndpoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} {}", self.text, self.problem)
-    }
-}
-
-impl core::error::Error for InvalidEndpoint {}

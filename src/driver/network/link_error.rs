@@ -13,8 +13,9 @@ use crate::id::NodeId;
 const PRINT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A problem with the connections between nodes. The node continues, and tries again. The text names the remedy.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
+#[error("{text}")]
 pub struct LinkError {
     /// What has failed.
     pub kind: LinkErrorKind,
@@ -70,14 +71,6 @@ impl LinkError {
             || throttle.admits((self.kind, self.peer))
     }
 }
-
-impl fmt::Display for LinkError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
-    }
-}
-
-impl core::error::Error for LinkError {}
 
 /// Receives each [`LinkError`]. The default prints to standard error, at most one line a minute for each kind and peer.
 /// It prints each new problem of this node's own certificate at once.

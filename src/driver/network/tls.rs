@@ -321,8 +321,9 @@ impl FromStr for TlsMode {
 }
 
 /// A file for [`Tls`] cannot be used. The text names the file and the remedy.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
+#[error("{} {problem}", path.display())]
 pub struct TlsError {
     /// The file.
     pub path: PathBuf,
@@ -334,11 +335,3 @@ impl TlsError {
         Self { path: path.to_owned(), problem: problem.into() }
     }
 }
-
-impl fmt::Display for TlsError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.path.display(), self.problem)
-    }
-}
-
-impl core::error::Error for TlsError {}

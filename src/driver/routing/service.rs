@@ -93,16 +93,9 @@ impl<E: fmt::Debug + fmt::Display> Error for BalanceError<E> {
 
 /// The marker that `Error::source` returns for [`BalanceError::NotSent`]. A classifier can find it in the
 /// chain of causes, and so learn that nothing was sent without knowing the endpoint's error type.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("the request was not sent")]
 pub(crate) struct Unsent;
-
-impl fmt::Display for Unsent {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the request was not sent")
-    }
-}
-
-impl Error for Unsent {}
 
 /// A tower service that sends each request to one of the services of a [`SharedBalancer`].
 ///

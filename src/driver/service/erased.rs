@@ -4,7 +4,6 @@
 //! machine, and its serde code.
 
 use core::any::Any;
-use core::fmt;
 use core::time::Duration;
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::{Arc, Mutex};
@@ -121,22 +120,12 @@ impl Retainable for Response {
 
 /// A halt at a stored value that the application's type cannot read. Unlike the `Halt` alone, it names that
 /// type.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("cannot read a stored `{name}`: {halt}")]
 pub(super) struct ChangedType {
     pub(super) name: &'static str,
+    #[source]
     pub(super) halt: Halt,
-}
-
-impl fmt::Display for ChangedType {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "cannot read a stored `{}`: {}", self.name, self.halt)
-    }
-}
-
-impl core::error::Error for ChangedType {
-    fn source(&self) -> Option<&(dyn core::error::Error + 'static)> {
-        Some(&self.halt)
-    }
 }
 
 /// The result of a query.

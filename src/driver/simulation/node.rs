@@ -38,25 +38,16 @@ pub trait Daemon: Send + Sync + 'static {
 }
 
 /// Why a call has no result.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Down {
     /// The node was not running, so the call has not begun.
+    #[error("the node is not running: call another one")]
     NotRunning,
     /// The process has ended during the call. Its outcome is unknown.
+    #[error("the process has ended during the call, so the outcome is unknown")]
     Killed,
 }
-
-impl fmt::Display for Down {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::NotRunning => "the node is not running: call another one",
-            Self::Killed => "the process has ended during the call, so the outcome is unknown",
-        })
-    }
-}
-
-impl core::error::Error for Down {}
 
 pub(super) type Program<H> = Arc<dyn Fn(&Boot) -> Result<H, Box<dyn core::error::Error>> + Send + Sync>;
 

@@ -1,7 +1,6 @@
 //! The options of a [`WireNode`](super::WireNode), and the sizes that follow from them.
 
 use alloc::collections::BTreeMap;
-use core::fmt;
 
 use super::PeerAddress;
 use crate::config::{ConfigError, require};
@@ -163,22 +162,13 @@ impl<A> WireOptions<A> {
 }
 
 /// Why a [`WireNode`](super::WireNode) did not start.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum WireStartError {
     /// An option is invalid, the machine has another node's id, or one of its limits needs longer messages.
+    #[error("invalid limits: {0}")]
     Limits(ConfigError),
     /// The machine did not recover from the store.
+    #[error("cannot recover: {0}")]
     Recover(RecoverError),
 }
-
-impl fmt::Display for WireStartError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Limits(error) => write!(f, "invalid limits: {error}"),
-            Self::Recover(error) => write!(f, "cannot recover: {error}"),
-        }
-    }
-}
-
-impl core::error::Error for WireStartError {}

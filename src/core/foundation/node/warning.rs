@@ -65,21 +65,29 @@ impl<A: fmt::Debug> fmt::Display for NodeWarning<A> {
 impl<A: fmt::Debug> core::error::Error for NodeWarning<A> {}
 
 /// Why bytes were refused. The node continues, and the frames before the refused one have had their effect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum PacketError {
     /// A frame is damaged, too long, or not from a peer to this node.
+    #[error(transparent)]
     Frame(FrameError),
     /// The packet is empty, or ends inside a frame.
+    #[error("the packet is incomplete: receive into a buffer of max_packet_bytes")]
     Truncated,
     /// A fragment is invalid.
+    #[error("the fragment is invalid")]
     Fragment,
     /// The fragments of a packet exceed the limit.
+    #[error("a packet exceeds {limit} bytes: use the same max_fragmented_bytes on all nodes")]
     TooLong {
         /// The limit, in bytes.
         limit: usize,
     },
     /// A valid frame does not contain a message of this machine.
+    #[error(
+        "a message of {from} cannot be decoded: {error}; check that it runs the same machine, and that its \
+         messages pass `wire::check`"
+    )]
     Unreadable {
         /// The sender.
         from: NodeId,
@@ -87,33 +95,9 @@ pub enum PacketError {
         error: DecodeError,
     },
     /// The sender runs a release before 0.1.1. The node exchanges no messages with it until it is upgraded.
+    #[error("{from} {}", crate::versions::OUTDATED)]
     Outdated {
         /// The sender.
         from: NodeId,
     },
 }
-
-impl fmt::Display for PacketError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Frame(error) => error.fmt(f),
-            Self::Truncated => {
-                f.write_str("the packet is incomplete: receive into a buffer of max_packet_bytes")
-            }
-            Self::Fragment => f.write_str("the fragment is invalid"),
-            Self::TooLong { limit } => {
-                write!(f, "a packet exceeds {limit} bytes: use the same max_fragmented_bytes on all nodes")
-            }
-            Self::Outdated { from } => write!(f, "{from} {}", crate::versions::OUTDATED),
-            Self::Unreadable { from, error } => {
-                write!(
-                    f,
-                    "a message of {from} cannot be decoded: {error}; check that it runs the same machine, \
-                     and that its messages pass `wire::check`"
-                )
-            }
-        }
-    }
-}
-
-impl core::error::Error for PacketError {}

@@ -32,7 +32,6 @@
 pub(crate) mod packet;
 
 use alloc::vec::Vec;
-use core::fmt;
 use core::net::SocketAddr;
 
 use serde::Serialize;
@@ -70,19 +69,23 @@ pub struct Address {
 }
 
 /// Why a frame was rejected. Close the connection: the start of the next frame is unknown.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum FrameError {
     /// The frame does not start with [`MAGIC`]: the peer uses another protocol, or bytes were lost.
+    #[error("the bytes are not a frame of this protocol")]
     Magic,
     /// The header has another version.
+    #[error("the frame has version {found}, not {VERSION}")]
     UnknownVersion {
         /// The version found.
         found: u8,
     },
     /// A reserved byte is not zero, or the kind of the frame is unknown.
+    #[error("the frame is of an unknown kind, or a reserved byte is not zero")]
     Reserved,
     /// The body is longer than the limit.
+    #[error("the body has {length} bytes, the limit is {limit}")]
     TooLong {
         /// The length that the header claims, in bytes.
         length: u32,
@@ -90,40 +93,27 @@ pub enum FrameError {
         limit: u32,
     },
     /// The frame belongs to another cluster.
+    #[error("the frame belongs to {found}")]
     WrongCluster {
         /// The cluster named in the frame.
         found: ClusterId,
     },
     /// The frame was sent to another node.
+    #[error("the frame is addressed to {found}")]
     WrongReceiver {
         /// The receiver named in the frame.
         found: NodeId,
     },
     /// The sender is not a known peer.
+    #[error("the sender {found} is not a known peer")]
     UnknownSender {
         /// The sender named in the frame.
         found: NodeId,
     },
     /// The checksum does not match: the frame is damaged.
+    #[error("the frame is damaged")]
     Checksum,
 }
-
-impl fmt::Display for FrameError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Magic => f.write_str("the bytes are not a frame of this protocol"),
-            Self::UnknownVersion { found } => write!(f, "the frame has version {found}, not {VERSION}"),
-            Self::Reserved => f.write_str("the frame is of an unknown kind, or a reserved byte is not zero"),
-            Self::TooLong { length, limit } => write!(f, "the body has {length} bytes, the limit is {limit}"),
-            Self::WrongCluster { found } => write!(f, "the frame belongs to {found}"),
-            Self::WrongReceiver { found } => write!(f, "the frame is addressed to {found}"),
-            Self::UnknownSender { found } => write!(f, "the sender {found} is not a known peer"),
-            Self::Checksum => f.write_str("the frame is damaged"),
-        }
-    }
-}
-
-impl core::error::Error for FrameError {}
 
 /// Appends a frame that carries `message` to `out`; its body takes at most `max_body` bytes.
 ///

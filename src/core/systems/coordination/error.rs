@@ -1,7 +1,5 @@
 //! The error of a request to the keyspace.
 
-use core::fmt;
-
 use super::RecipeError;
 use super::ids::IdError;
 use super::jobs::JobError;
@@ -10,25 +8,15 @@ use crate::replicated;
 use crate::retryable::Retryable;
 
 /// Why a request to the keyspace has failed.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum CoordinationError {
     /// The keyspace has refused the request. Nothing has changed.
-    Refused(KeyspaceError),
+    #[error(transparent)]
+    Refused(#[from] KeyspaceError),
     /// There is no result despite retries, for example without a majority. The error tells whether a write may have run.
-    Unavailable(replicated::Error),
-}
-
-impl From<KeyspaceError> for CoordinationError {
-    fn from(error: KeyspaceError) -> Self {
-        Self::Refused(error)
-    }
-}
-
-impl From<replicated::Error> for CoordinationError {
-    fn from(error: replicated::Error) -> Self {
-        Self::Unavailable(error)
-    }
+    #[error(transparent)]
+    Unavailable(#[from] replicated::Error),
 }
 
 impl Retryable for CoordinationError {
@@ -43,17 +31,6 @@ impl Retryable for CoordinationError {
         matches!(self, Self::Unavailable(error) if error.is_transient())
     }
 }
-
-impl fmt::Display for CoordinationError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Refused(error) => error.fmt(f),
-            Self::Unavailable(error) => error.fmt(f),
-        }
-    }
-}
-
-impl core::error::Error for CoordinationError {}
 
 impl From<CoordinationError> for RecipeError {
     fn from(error: CoordinationError) -> Self {

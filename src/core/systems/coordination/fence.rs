@@ -3,8 +3,6 @@
 //! A holder can pause between its check of the lock and its write, for longer than any TTL. Only the resource can refuse
 //! that write. After Burrows, "The Chubby lock service", 2006, section 2.4.
 
-use core::fmt;
-
 use serde::{Deserialize, Serialize};
 
 use crate::id::id;
@@ -62,23 +60,12 @@ impl Fence {
 }
 
 /// A request came from a former holder.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
+#[error("token {token} is below {highest}: the lock has a later holder; acquire it again")]
 pub struct StaleToken {
     /// The token of the request.
     pub token: FencingToken,
     /// The highest token that the resource has accepted.
     pub highest: FencingToken,
 }
-
-impl fmt::Display for StaleToken {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "token {} is below {}: the lock has a later holder; acquire it again",
-            self.token, self.highest
-        )
-    }
-}
-
-impl core::error::Error for StaleToken {}

@@ -169,10 +169,11 @@ fn read<A: Aggregate>(
 }
 
 /// A stored event or snapshot that this program cannot read. An event is never skipped.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum UnreadableEvent {
     /// A newer program has written it.
+    #[error("the event at position {} has EVENT_VERSION {version}: upgrade this program", position.0)]
     Newer {
         /// The event.
         position: EventPosition,
@@ -180,6 +181,10 @@ pub enum UnreadableEvent {
         version: u32,
     },
     /// Its bytes do not fit the type.
+    #[error(
+        "the event at position {} cannot be decoded ({cause}): restore its type, or implement `upcast`",
+        position.0
+    )]
     Undecodable {
         /// The event.
         position: EventPosition,
@@ -187,39 +192,12 @@ pub enum UnreadableEvent {
         cause: DecodeError,
     },
     /// It is not the next event of the stream that is folded.
+    #[error("the event at position {} is out of order: read after the root's version", position.0)]
     OutOfOrder {
         /// The event.
         position: EventPosition,
     },
 }
-
-impl fmt::Display for UnreadableEvent {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Newer { position, version } => {
-                write!(
-                    f,
-                    "the event at position {} has EVENT_VERSION {version}: upgrade this program",
-                    position.0
-                )
-            }
-            Self::Undecodable { position, cause } => write!(
-                f,
-                "the event at position {} cannot be decoded ({cause}): restore its type, or implement `upcast`",
-                position.0
-            ),
-            Self::OutOfOrder { position } => {
-                write!(
-                    f,
-                    "the event at position {} is out of order: read after the root's version",
-                    position.0
-                )
-            }
-        }
-    }
-}
-
-impl core::error::Error for UnreadableEvent {}
 
 /// Why a command or a load has failed. Only [`Store`](Self::Store) can mean that the outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -24,7 +24,6 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::fmt;
 
 use super::{EventId, NewEvent};
 
@@ -145,12 +144,14 @@ impl Relay {
 }
 
 /// Why a round of a relay has failed. A later round publishes the unmarked rows again.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RelayError<D, E> {
     /// The database has failed.
+    #[error("the outbox has failed: {0}")]
     Outbox(D),
     /// This is the first row that was not acknowledged. The acknowledged rows are marked.
+    #[error("row {id} of the outbox is not published: {error}")]
     Publish {
         /// The row.
         id: EventId,
@@ -158,14 +159,3 @@ pub enum RelayError<D, E> {
         error: E,
     },
 }
-
-impl<D: fmt::Display, E: fmt::Display> fmt::Display for RelayError<D, E> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Outbox(error) => write!(f, "the outbox has failed: {error}"),
-            Self::Publish { id, error } => write!(f, "row {id} of the outbox is not published: {error}"),
-        }
-    }
-}
-
-impl<D: fmt::Debug + fmt::Display, E: fmt::Debug + fmt::Display> core::error::Error for RelayError<D, E> {}

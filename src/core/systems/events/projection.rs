@@ -183,16 +183,9 @@ impl FromStr for Checkpoint {
 }
 
 /// A text that no [`Checkpoint`] has written.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the checkpoint {0:?} is not VERSION@POSITION: delete it to rebuild the view")]
 pub struct InvalidCheckpoint(String);
-
-impl fmt::Display for InvalidCheckpoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the checkpoint {:?} is not VERSION@POSITION: delete it to rebuild the view", self.0)
-    }
-}
-
-impl core::error::Error for InvalidCheckpoint {}
 
 /// Why a runner has ended, or a wait has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -24,7 +24,6 @@
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
-use core::fmt;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -132,10 +131,11 @@ impl<V: Default> Tumbling<V> {
 }
 
 /// Why an event is in no window.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum WindowError {
     /// Its window is closed.
+    #[error("the time {time:?} is late for the watermark {watermark:?}: allow more lateness")]
     Late {
         /// The time of the event.
         time: Duration,
@@ -143,37 +143,18 @@ pub enum WindowError {
         watermark: Duration,
     },
     /// It needs a new window, and 4,096 are open.
+    #[error("the time {time:?} needs more than {MAX_OPEN} open windows: allow less lateness, or advance")]
     Full {
         /// The time of the event.
         time: Duration,
     },
     /// Its window would end after the highest `Duration`.
+    #[error("the window of the time {time:?} has no end: check the unit")]
     TooFarAhead {
         /// The time of the event.
         time: Duration,
     },
     /// The width is 0.
+    #[error("the width is 0: no window could contain an event")]
     ZeroWidth,
 }
-
-impl fmt::Display for WindowError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Late { time, watermark } => {
-                write!(f, "the time {time:?} is late for the watermark {watermark:?}: allow more lateness")
-            }
-            Self::Full { time } => {
-                write!(
-                    f,
-                    "the time {time:?} needs more than {MAX_OPEN} open windows: allow less lateness, or advance"
-                )
-            }
-            Self::TooFarAhead { time } => {
-                write!(f, "the window of the time {time:?} has no end: check the unit")
-            }
-            Self::ZeroWidth => f.write_str("the width is 0: no window could contain an event"),
-        }
-    }
-}
-
-impl core::error::Error for WindowError {}

@@ -117,80 +117,68 @@ pub enum Change {
 }
 
 /// Why a [`Change`] was refused. The layout is unchanged.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum MapError {
     /// There is no such node.
+    #[error("node {0} is unknown: choose a node of the layout")]
     NoNode(NodeId),
     /// The node was removed.
+    #[error("node {0} was removed: use a new id")]
     NodeRemoved(NodeId),
     /// The node is a member of this group.
+    #[error("node {0} is a member of {1}: drain it first")]
     NodeInUse(NodeId, GroupId),
     /// The node is not a member of this group.
+    #[error("node {0} is not in {1}: choose a member")]
     NotMember(NodeId, GroupId),
     /// There is no such group.
+    #[error("{0} does not exist: choose a group of the layout")]
     NoGroup(GroupId),
     /// The id of a new group is below [`Layout::next_group`](super::Layout::next_group), or is the highest possible one.
+    #[error("the id {0} is not free: use the layout's next_group")]
     GroupIdUsed(GroupId),
     /// The group owns shards.
+    #[error("{0} owns shards: move them first")]
     GroupInUse(GroupId),
     /// A list of members or groups is empty, too long, or has a duplicate.
+    #[error("invalid members or groups: name 1 to {SLOTS} different ones")]
     InvalidList,
     /// The group takes part in this move.
+    #[error("{0} takes part in {1}: wait for its end")]
     Busy(GroupId, MoveId),
     /// The layout has shards already.
+    #[error("the layout has shards already: split or move them")]
     Founded,
     /// No shard can be split at this key.
+    #[error(
+        "cannot split at {0:?}: choose a key inside a shard; with hash slots, a Key::slot_start; with \
+         ordered keys, none inside a colocated_prefix"
+    )]
     CannotSplit(Key),
     /// This key is not the boundary between two shards of one group.
+    #[error("cannot merge at {0:?}: choose the boundary between two shards of one group")]
     CannotMerge(Key),
     /// The range is not a shard of this group.
+    #[error("{0:?} is no shard of {1}: read the layout again")]
     NoShard(KeyRange, GroupId),
     /// The group is both source and destination.
+    #[error("the shard is in {0} already: choose another destination")]
     SameGroup(GroupId),
     /// There is no such move.
+    #[error("{0} has ended or never began: read the layout again")]
     NoMove(MoveId),
     /// The change is not possible while the move is in this phase.
+    #[error(fmt = describe_wrong_phase)]
     WrongPhase(MoveId, MovePhase),
     /// The node is known with another disk.
+    #[error("node {0} had another disk: remove it, and use a new id")]
     OtherDisk(NodeId),
 }
 
-impl fmt::Display for MapError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NoNode(node) => write!(f, "node {node} is unknown: choose a node of the layout"),
-            Self::OtherDisk(node) => write!(f, "node {node} had another disk: remove it, and use a new id"),
-            Self::NodeRemoved(node) => write!(f, "node {node} was removed: use a new id"),
-            Self::NodeInUse(node, group) => write!(f, "node {node} is a member of {group}: drain it first"),
-            Self::NotMember(node, group) => write!(f, "node {node} is not in {group}: choose a member"),
-            Self::NoGroup(group) => write!(f, "{group} does not exist: choose a group of the layout"),
-            Self::GroupIdUsed(group) => write!(f, "the id {group} is not free: use the layout's next_group"),
-            Self::GroupInUse(group) => write!(f, "{group} owns shards: move them first"),
-            Self::InvalidList => write!(f, "invalid members or groups: name 1 to {SLOTS} different ones"),
-            Self::Busy(group, id) => write!(f, "{group} takes part in {id}: wait for its end"),
-            Self::Founded => f.write_str("the layout has shards already: split or move them"),
-            Self::CannotSplit(at) => {
-                write!(
-                    f,
-                    "cannot split at {at:?}: choose a key inside a shard; with hash slots, a Key::slot_start; with ordered keys, \
-                     none inside a colocated_prefix"
-                )
-            }
-            Self::CannotMerge(at) => {
-                write!(f, "cannot merge at {at:?}: choose the boundary between two shards of one group")
-            }
-            Self::NoShard(range, group) => {
-                write!(f, "{range:?} is no shard of {group}: read the layout again")
-            }
-            Self::SameGroup(group) => {
-                write!(f, "the shard is in {group} already: choose another destination")
-            }
-            Self::NoMove(id) => write!(f, "{id} has ended or never began: read the layout again"),
-            Self::WrongPhase(id, MovePhase::Copying) => write!(f, "{id} is not decided: wait, or undo it"),
-            Self::WrongPhase(id, phase) => write!(f, "{id} is decided as {phase:?}: wait for its end"),
-        }
+fn describe_wrong_phase(id: &MoveId, phase: &MovePhase, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    match phase {
+        MovePhase::Copying => write!(f, "{id} is not decided: wait, or undo it"),
+        _ => write!(f, "{id} is decided as {phase:?}: wait for its end"),
     }
 }
-
-impl core::error::Error for MapError {}

@@ -2,7 +2,6 @@
 //! decides where each attempt of a request goes.
 
 use alloc::vec::Vec;
-use core::fmt;
 
 use super::key::Span;
 use super::map::Update;
@@ -70,12 +69,14 @@ pub enum Next {
 }
 
 /// Why a request cannot be routed.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum RouteError {
     /// The request declares no key. It has not run.
+    #[error("the request has no key: declare at least one")]
     NoKey,
     /// The keys are in different shards. The request has not run.
+    #[error("the keys {first:?} and {last:?} are in different shards: send one request for each")]
     SeveralShards {
         /// The lowest key.
         first: Key,
@@ -83,33 +84,15 @@ pub enum RouteError {
         last: Key,
     },
     /// The router knows no shard yet. Only [`Router::route`] returns this.
+    #[error("no shard is known yet: found the layout, and update the router")]
     NoLayout,
     /// The command may have run, and cannot be repeated: its session has expired, or a split has separated its keys.
+    #[error("the command may have run: read its keys before you repeat it")]
     InDoubt,
     /// The command has run, but the group has not retained its response.
+    #[error("the command has run, but its response is lost: do not repeat it")]
     ResponseLost,
 }
-
-impl fmt::Display for RouteError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NoKey => f.write_str("the request has no key: declare at least one"),
-            Self::SeveralShards { first, last } => {
-                write!(
-                    f,
-                    "the keys {first:?} and {last:?} are in different shards: send one request for each"
-                )
-            }
-            Self::NoLayout => f.write_str("no shard is known yet: found the layout, and update the router"),
-            Self::InDoubt => f.write_str("the command may have run: read its keys before you repeat it"),
-            Self::ResponseLost => {
-                f.write_str("the command has run, but its response is lost: do not repeat it")
-            }
-        }
-    }
-}
-
-impl core::error::Error for RouteError {}
 
 impl Ticket {
     fn new(keys: &[Key], is_write: bool) -> Self {

@@ -1,7 +1,5 @@
 //! Why a host did not create, start or remove a group.
 
-use core::fmt;
-
 use crate::config::ConfigError;
 use crate::driver::event_loop::error::StartError;
 use crate::driver::store::wal_store::{GroupState, GroupStore, Refusal};
@@ -10,21 +8,27 @@ use crate::id::GroupId;
 use crate::retryable::Retryable;
 
 /// Why a [`Host`](super::Host) did not create, start or remove a group. Nothing has changed, unless the host has stopped.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum GroupError {
     /// The group was created before.
+    #[error("{0} exists on this host: start it, or choose another id")]
     Exists(GroupId),
     /// The group was removed from this host.
+    #[error("{0} was removed from this host for ever: choose another id")]
     Removed(GroupId),
     /// The group was never created on this host.
+    #[error("{0} does not exist on this host: create or join it first")]
     Unknown(GroupId),
     /// The group runs already.
+    #[error("{0} runs already: clone its service, or shut it down first")]
     Running(GroupId),
     /// The host has stopped, so a creation or removal may or may not be durable. [`join`](super::Host::join) returns the reason.
+    #[error("the host has stopped")]
     Stopped,
     /// The configuration is invalid, or the group cannot be recovered.
-    Start(StartError),
+    #[error(transparent)]
+    Start(#[from] StartError),
 }
 
 impl GroupError {
@@ -54,35 +58,6 @@ impl Retryable for GroupError {
 
     fn is_transient(&self) -> bool {
         matches!(self, Self::Stopped)
-    }
-}
-
-impl fmt::Display for GroupError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Exists(group) => write!(f, "{group} exists on this host: start it, or choose another id"),
-            Self::Removed(group) => {
-                write!(f, "{group} was removed from this host for ever: choose another id")
-            }
-            Self::Unknown(group) => write!(f, "{group} does not exist on this host: create or join it first"),
-            Self::Running(group) => {
-                write!(f, "{group} runs already: clone its service, or shut it down first")
-            }
-            Self::Stopped => f.write_str("the host has stopped"),
-            Self::Start(error) => error.fmt(f),
-        }
-    }
-}
-
-impl core::error::Error for GroupError {
-    fn source(&self) -> Option<&(dyn core::error::Error + 'static)> {
-        if let Self::Start(error) = self { error.source() } else { None }
-    }
-}
-
-impl From<StartError> for GroupError {
-    fn from(error: StartError) -> Self {
-        Self::Start(error)
     }
 }
 

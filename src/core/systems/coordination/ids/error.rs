@@ -1,7 +1,6 @@
 //! Why no id can be minted.
 
 use alloc::string::String;
-use core::fmt;
 use core::time::Duration;
 
 use super::IdLayout;
@@ -12,26 +11,38 @@ use crate::replicated;
 use crate::retryable::Retryable;
 
 /// Why no range of ids can be reserved. No error makes an id repeat.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum IdError {
     /// The configuration is invalid.
-    Invalid(ConfigError),
+    #[error(transparent)]
+    Invalid(#[from] ConfigError),
     /// The next range is too far ahead of the clock. It is available after this time.
+    #[error(
+        "the clock is {0:?} behind the reserved ids: correct it, wait, or start a generator with another \
+         worker"
+    )]
     ClockBehind(Duration),
     /// The clock is this far ahead of the latest mark: more than [`max_idle`](super::IdConfig::max_idle).
+    #[error("the clock is {0:?} ahead of the latest id: correct it, or raise max_idle")]
     ClockAhead(Duration),
     /// This reading of the clock is before the layout's epoch, or beyond its bits of time.
+    #[error("the time {} ms does not fit the layout: check the clock, epoch and time_bits", .0.0)]
     OutsideLayout(UnixMillis),
     /// The stored ids have this other layout.
+    #[error("ids exist with {0:?}: use that layout, or ids would repeat")]
     OtherLayout(IdLayout),
     /// This key or directory holds no record of ids that this release can read.
+    #[error("{0:?} holds no known record of ids: use another place, or a newer release")]
     Unreadable(String),
     /// The keyspace has refused the reservation.
+    #[error(transparent)]
     Refused(KeyspaceError),
     /// The keyspace did not answer, or the generator has stopped.
+    #[error(transparent)]
     Unavailable(replicated::Error),
     /// The local store or the operating system has failed, for this reason.
+    #[error("{0}")]
     Io(String),
 }
 
@@ -57,44 +68,5 @@ impl Retryable for IdError {
             Self::ClockBehind(_) => true,
             _ => false,
         }
-    }
-}
-
-impl fmt::Display for IdError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Invalid(error) => error.fmt(f),
-            Self::ClockBehind(wait) => write!(
-                f,
-                "the clock is {wait:?} behind the reserved ids: correct it, wait, or start a generator with another worker"
-            ),
-            Self::ClockAhead(by) => {
-                write!(f, "the clock is {by:?} ahead of the latest id: correct it, or raise max_idle")
-            }
-            Self::OutsideLayout(now) => {
-                write!(
-                    f,
-                    "the time {} ms does not fit the layout: check the clock, epoch and time_bits",
-                    now.0
-                )
-            }
-            Self::OtherLayout(stored) => {
-                write!(f, "ids exist with {stored:?}: use that layout, or ids would repeat")
-            }
-            Self::Unreadable(key) => {
-                write!(f, "{key:?} holds no known record of ids: use another place, or a newer release")
-            }
-            Self::Refused(error) => error.fmt(f),
-            Self::Unavailable(error) => error.fmt(f),
-            Self::Io(reason) => f.write_str(reason),
-        }
-    }
-}
-
-impl core::error::Error for IdError {}
-
-impl From<ConfigError> for IdError {
-    fn from(error: ConfigError) -> Self {
-        Self::Invalid(error)
     }
 }

@@ -1,7 +1,6 @@
 //! Why a job cannot run.
 
 use alloc::string::String;
-use core::fmt;
 use core::time::Duration;
 
 use crate::config::ConfigError;
@@ -9,20 +8,28 @@ use crate::coordination::RecipeError;
 use crate::retryable::Retryable;
 
 /// Why a job cannot be declared, run or finished.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum JobError {
     /// The name or the schedule is invalid.
-    Invalid(ConfigError),
+    #[error(transparent)]
+    Invalid(#[from] ConfigError),
     /// This key holds no job that this release can read.
+    #[error("the key {0:?} holds no known job: use another name, or a newer release")]
     Unreadable(String),
     /// The job is overdue by this time, which exceeds [`max_overdue`](super::Job::max_overdue).
+    #[error("the job is overdue by {0:?}: correct the clock, or raise max_overdue")]
     ClockAhead(Duration),
     /// The job was last changed by a clock that is this far ahead, which exceeds [`max_clock_error`](super::Job::max_clock_error).
+    #[error(
+        "the job was changed {0:?} in the future: correct this clock, or remove the job and declare it again"
+    )]
     ClockBehind(Duration),
     /// The run was not finished: its runner has lost the lock, or the job was removed or overwritten.
+    #[error("the lock was lost or the job was changed, so the occurrence may run again: stop its work")]
     Superseded,
     /// The keyspace or the lock has failed.
+    #[error(transparent)]
     Keyspace(RecipeError),
 }
 
@@ -39,35 +46,5 @@ impl Retryable for JobError {
             Self::ClockBehind(_) => true,
             _ => false,
         }
-    }
-}
-
-impl fmt::Display for JobError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Invalid(error) => error.fmt(f),
-            Self::Unreadable(key) => {
-                write!(f, "the key {key:?} holds no known job: use another name, or a newer release")
-            }
-            Self::ClockAhead(by) => {
-                write!(f, "the job is overdue by {by:?}: correct the clock, or raise max_overdue")
-            }
-            Self::ClockBehind(by) => write!(
-                f,
-                "the job was changed {by:?} in the future: correct this clock, or remove the job and declare it again"
-            ),
-            Self::Superseded => f.write_str(
-                "the lock was lost or the job was changed, so the occurrence may run again: stop its work",
-            ),
-            Self::Keyspace(error) => error.fmt(f),
-        }
-    }
-}
-
-impl core::error::Error for JobError {}
-
-impl From<ConfigError> for JobError {
-    fn from(error: ConfigError) -> Self {
-        Self::Invalid(error)
     }
 }

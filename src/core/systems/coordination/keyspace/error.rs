@@ -1,7 +1,6 @@
 //! The reasons why the keyspace rejects a request.
 
 use alloc::vec::Vec;
-use core::fmt;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -9,28 +8,37 @@ use serde::{Deserialize, Serialize};
 use super::{LeaseId, Revision};
 
 /// Why the keyspace has refused a request. Nothing has changed.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeyspaceError {
     /// A key is empty.
+    #[error("the key is empty: name a key, or use KeyRange::all")]
     EmptyKey,
     /// A put has both a value and `ignore_value`.
+    #[error("the put has ignore_value and a value: remove one of them")]
     ValueProvided,
     /// A put has both a lease and `ignore_lease`.
+    #[error("the put has ignore_lease and a lease: remove one of them")]
     LeaseProvided,
     /// A put with `ignore_value` or `ignore_lease` names a key that does not exist.
+    #[error("ignore_value and ignore_lease need a key that exists: put it first")]
     KeyNotFound,
     /// A branch of a transaction puts a key twice, or puts and deletes it.
+    #[error("the transaction writes \"{}\" twice in one branch: remove one write", key.escape_ascii())]
     DuplicateKey {
         /// The key.
         key: Vec<u8>,
     },
     /// A transaction has too many conditions or operations.
+    #[error("the transaction exceeds max_txn_ops, {max}: split it, or raise the limit")]
     TooManyOps {
         /// [`max_txn_ops`](super::KeyspaceLimits::max_txn_ops).
         max: u32,
     },
     /// A write would touch too many keys, or a lease would have too many.
+    #[error(
+        "{keys} keys exceed max_keys_per_write, {max}: use smaller ranges or more leases, or raise the limit"
+    )]
     TooManyKeys {
         /// At least so many.
         keys: u64,
@@ -38,6 +46,7 @@ pub enum KeyspaceError {
         max: u64,
     },
     /// The history of a revision is discarded.
+    #[error("{requested} is compacted, and history begins at {compacted}: read the current keys again")]
     Compacted {
         /// The revision of the request.
         requested: Revision,
@@ -45,6 +54,7 @@ pub enum KeyspaceError {
         compacted: Revision,
     },
     /// A revision does not exist yet.
+    #[error("{requested} does not exist yet: use at most {current}")]
     FutureRevision {
         /// The revision of the request.
         requested: Revision,
@@ -52,10 +62,13 @@ pub enum KeyspaceError {
         current: Revision,
     },
     /// The lease has ended, never existed, or comes from a restored backup.
+    #[error("{0} has ended or never existed: grant a new one")]
     LeaseNotFound(LeaseId),
     /// A lease with this id exists.
+    #[error("{0} exists: let the keyspace choose the id")]
     LeaseExists(LeaseId),
     /// A time to live is too long.
+    #[error("ttl is {ttl:?}, but must be at most max_ttl, {max:?}")]
     TtlTooLarge {
         /// The time to live of the request.
         ttl: Duration,
@@ -63,6 +76,7 @@ pub enum KeyspaceError {
         max: Duration,
     },
     /// The write would exceed the quota.
+    #[error("{bytes} bytes would exceed max_bytes, {max}: delete keys, or raise the limit")]
     NoSpace {
         /// The size after the write.
         bytes: u64,
@@ -70,55 +84,9 @@ pub enum KeyspaceError {
         max: u64,
     },
     /// A query contains a transaction that writes.
+    #[error("the transaction of a query writes: send it as a command")]
     NotReadOnly,
     /// New limits have this invalid [`max_txn_ops`](super::KeyspaceLimits::max_txn_ops).
+    #[error("max_txn_ops is {0}, but must be from 1 to 1024")]
     InvalidMaxTxnOps(u32),
 }
-
-impl fmt::Display for KeyspaceError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::EmptyKey => f.write_str("the key is empty: name a key, or use KeyRange::all"),
-            Self::ValueProvided => f.write_str("the put has ignore_value and a value: remove one of them"),
-            Self::LeaseProvided => f.write_str("the put has ignore_lease and a lease: remove one of them"),
-            Self::KeyNotFound => {
-                f.write_str("ignore_value and ignore_lease need a key that exists: put it first")
-            }
-            Self::DuplicateKey { key } => {
-                write!(
-                    f,
-                    "the transaction writes \"{}\" twice in one branch: remove one write",
-                    key.escape_ascii()
-                )
-            }
-            Self::TooManyOps { max } => {
-                write!(f, "the transaction exceeds max_txn_ops, {max}: split it, or raise the limit")
-            }
-            Self::TooManyKeys { keys, max } => write!(
-                f,
-                "{keys} keys exceed max_keys_per_write, {max}: use smaller ranges or more leases, or raise the limit"
-            ),
-            Self::Compacted { requested, compacted } => {
-                write!(
-                    f,
-                    "{requested} is compacted, and history begins at {compacted}: read the current keys again"
-                )
-            }
-            Self::FutureRevision { requested, current } => {
-                write!(f, "{requested} does not exist yet: use at most {current}")
-            }
-            Self::LeaseNotFound(id) => write!(f, "{id} has ended or never existed: grant a new one"),
-            Self::LeaseExists(id) => write!(f, "{id} exists: let the keyspace choose the id"),
-            Self::TtlTooLarge { ttl, max } => {
-                write!(f, "ttl is {ttl:?}, but must be at most max_ttl, {max:?}")
-            }
-            Self::NoSpace { bytes, max } => {
-                write!(f, "{bytes} bytes would exceed max_bytes, {max}: delete keys, or raise the limit")
-            }
-            Self::NotReadOnly => f.write_str("the transaction of a query writes: send it as a command"),
-            Self::InvalidMaxTxnOps(ops) => write!(f, "max_txn_ops is {ops}, but must be from 1 to 1024"),
-        }
-    }
-}
-
-impl core::error::Error for KeyspaceError {}

@@ -9,11 +9,15 @@ use super::MessageId;
 use crate::replicated;
 use crate::retryable::Retryable;
 
+/// The advice for a full group and for a full broker.
+const REMEDY: &str = "consume the backlog, discard dead letters, delete the group, or raise the limit";
+
 /// Why an operation of the broker has failed. Only [`Request`](Self::Request) may have an unknown outcome.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum BrokerError {
     /// A setting or a size is out of range.
+    #[error("{field} is {value}: use {min} to {max}")]
     OutOfRange {
         /// Its name.
         field: String,
@@ -25,16 +29,19 @@ pub enum BrokerError {
         max: u64,
     },
     /// A topic has a wildcard, or a filter has one in a wrong place.
+    #[error("{name:?} misplaces a wildcard: use + and # only as whole levels of a filter, and # last")]
     Wildcard {
         /// The topic or the filter.
         name: String,
     },
     /// The group is not declared, or is deleted.
+    #[error("there is no group {group:?}: declare it")]
     NoSuchGroup {
         /// Its name.
         group: String,
     },
     /// The group exists with another filter.
+    #[error("group {group:?} has the filter {filter:?}: use another name, or delete the group")]
     FilterDiffers {
         /// Its name.
         group: String,
@@ -42,16 +49,19 @@ pub enum BrokerError {
         filter: String,
     },
     /// There is no room for another group.
+    #[error("max_groups is {max_groups}: delete a group, or raise the limit")]
     TooManyGroups {
         /// The limit.
         max_groups: u32,
     },
     /// There is no room for another producer, and all have names.
+    #[error("max_producers is {max_producers}: delete a named producer, or raise the limit")]
     TooManyProducers {
         /// The limit.
         max_producers: u32,
     },
     /// The backlog of a matching group has no room for the message. No group gets it.
+    #[error("group {group:?} is full, max_backlog_bytes is {max_backlog_bytes}: {REMEDY}")]
     GroupFull {
         /// Its name.
         group: String,
@@ -59,6 +69,7 @@ pub enum BrokerError {
         max_backlog_bytes: u64,
     },
     /// The backlogs of all groups leave no room for the message.
+    #[error("the broker is full, max_bytes is {max_bytes}, and group {largest:?} needs most: {REMEDY}")]
     Full {
         /// The limit.
         max_bytes: u64,
@@ -69,25 +80,31 @@ pub enum BrokerError {
     ///
     /// The broker no longer knows its batches. So if your transport may have sent a [`Publish`](super::BrokerCommand::Publish) twice,
     /// the outcome is unknown.
+    #[error("the producer has expired: open it again")]
     ProducerExpired,
     /// The producer has sent a later batch.
+    #[error("the producer has reached sequence {last}: send one batch at a time")]
     OldSequence {
         /// The sequence of that batch.
         last: u64,
     },
     /// The delivery has timed out, or a later one has replaced it.
+    #[error("the delivery has ended: extend it in time, lower the credit, or raise ack_timeout")]
     StaleReceipt,
     /// Retention has removed messages before the subscriber read them. They may have matched its filter.
+    #[error("retention has removed unread messages up to {up_to}: use a group, or retain more")]
     Missed {
         /// The last of them.
         up_to: MessageId,
     },
     /// The value cannot be encoded.
+    #[error("the message cannot be encoded: {problem}")]
     NotEncodable {
         /// Why.
         problem: String,
     },
     /// The message does not have the subscriber's type.
+    #[error("message {id} has another type: {problem}")]
     NotDecodable {
         /// Its id.
         id: MessageId,
@@ -95,6 +112,7 @@ pub enum BrokerError {
         problem: String,
     },
     /// The cursor is beyond the end of the log.
+    #[error("message {cursor} is beyond the last one, {last}: use a cursor of this store")]
     CursorAhead {
         /// The cursor.
         cursor: MessageId,
@@ -102,9 +120,11 @@ pub enum BrokerError {
         last: MessageId,
     },
     /// The request got no result from the cluster.
+    #[error(fmt = describe_request)]
     Request(replicated::Error),
     /// The cursor names a message that a restore has lost. The subscriber has seen messages that no longer exist.
     #[non_exhaustive]
+    #[error("a restore has lost message {cursor}: revise what you derived from those after {retained}")]
     CursorLost {
         /// The cursor.
         cursor: MessageId,
@@ -161,66 +181,11 @@ impl Retryable for BrokerError {
     }
 }
 
-impl fmt::Display for BrokerError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const REMEDY: &str =
-            "consume the backlog, discard dead letters, delete the group, or raise the limit";
-        match self {
-            Self::OutOfRange { field, value, min, max } => {
-                write!(f, "{field} is {value}: use {min} to {max}")
-            }
-            Self::Wildcard { name } => {
-                write!(
-                    f,
-                    "{name:?} misplaces a wildcard: use + and # only as whole levels of a filter, and # last"
-                )
-            }
-            Self::NoSuchGroup { group } => write!(f, "there is no group {group:?}: declare it"),
-            Self::FilterDiffers { group, filter } => {
-                write!(f, "group {group:?} has the filter {filter:?}: use another name, or delete the group")
-            }
-            Self::TooManyGroups { max_groups } => {
-                write!(f, "max_groups is {max_groups}: delete a group, or raise the limit")
-            }
-            Self::TooManyProducers { max_producers } => {
-                write!(f, "max_producers is {max_producers}: delete a named producer, or raise the limit")
-            }
-            Self::GroupFull { group, max_backlog_bytes } => {
-                write!(f, "group {group:?} is full, max_backlog_bytes is {max_backlog_bytes}: {REMEDY}")
-            }
-            Self::Full { max_bytes, largest } => {
-                write!(
-                    f,
-                    "the broker is full, max_bytes is {max_bytes}, and group {largest:?} needs most: {REMEDY}"
-                )
-            }
-            Self::ProducerExpired => f.write_str("the producer has expired: open it again"),
-            Self::OldSequence { last } => {
-                write!(f, "the producer has reached sequence {last}: send one batch at a time")
-            }
-            Self::StaleReceipt => f.write_str(
-                "the delivery has ended: extend it in time, lower the credit, or raise ack_timeout",
-            ),
-            Self::Missed { up_to } => {
-                write!(f, "retention has removed unread messages up to {up_to}: use a group, or retain more")
-            }
-            Self::NotEncodable { problem } => write!(f, "the message cannot be encoded: {problem}"),
-            Self::NotDecodable { id, problem } => write!(f, "message {id} has another type: {problem}"),
-            Self::CursorAhead { cursor, last } => {
-                write!(f, "message {cursor} is beyond the last one, {last}: use a cursor of this store")
-            }
-            Self::CursorLost { cursor, retained } => {
-                write!(
-                    f,
-                    "a restore has lost message {cursor}: revise what you derived from those after {retained}"
-                )
-            }
-            Self::Request(error @ replicated::Error::NotApplied(replicated::Cause::DiskFull(_))) => {
-                write!(f, "{error}; to delete messages, consume them and lower BrokerLimits::retain_bytes")
-            }
-            Self::Request(error) => error.fmt(f),
+fn describe_request(error: &replicated::Error, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    match error {
+        replicated::Error::NotApplied(replicated::Cause::DiskFull(_)) => {
+            write!(f, "{error}; to delete messages, consume them and lower BrokerLimits::retain_bytes")
         }
+        _ => fmt::Display::fmt(error, f),
     }
 }
-
-impl core::error::Error for BrokerError {}

@@ -1,7 +1,6 @@
 //! Why a request to a sharded service has failed.
 
 use alloc::string::String;
-use core::fmt;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -24,23 +23,33 @@ use crate::sharding::{Epoch, MapError, Partitioning};
 /// A node accepts up to `max_pending_requests` requests for one group, 4,096 by default, and twice as many
 /// for all groups together. A group may hold only as many of these slots as remain free, so one that has lost
 /// its majority leaves slots for the others. Further requests fail with `Full`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// This node has no replica of the key. Only for `write_here` and `read_here`.
+    #[error("the key belongs to {}: ask {}", .0.group, .0.node)]
     Moved(Moved),
     /// The keys belong to several shards.
+    #[error(
+        "the keys belong to several shards: send one request for each shard; with hash slots, keys with one \
+         hash tag stay together, and ordered keys with one colocated_prefix"
+    )]
     CrossShard,
     /// The command or query names no key.
+    #[error("the request names no key: return one from command_keys and query_keys")]
     NoKey,
     /// The answer could not travel from another node: it exceeds `limits.message_bytes`, or
     /// cannot be encoded.
+    #[error("the answer exceeds limits.message_bytes, or cannot be encoded: ask for less, or use read_here")]
     AnswerNotSent,
     /// The cluster has refused a request of an operator, or this node.
+    #[error("refused: {0}")]
     Refused(Objection),
     /// The request has changed nothing, and never will. It may be repeated.
+    #[error("{}", replicated::Error::NotApplied(*.0))]
     NotApplied(Cause),
     /// The request may have taken effect, or may still do so.
+    #[error("{}", replicated::Error::Unknown(*.0))]
     Unknown(Cause),
 }
 
@@ -59,17 +68,21 @@ pub struct Moved {
 }
 
 /// Why the cluster has refused a request of an operator, or a node.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum Objection {
     /// The shard map has refused the change.
+    #[error(transparent)]
     Map(MapError),
     /// The cluster has no shards yet.
+    #[error("the cluster has no shards yet: start all of its founders")]
     NotFounded,
     /// The node runs, so it cannot be removed as dead.
+    #[error("{0} runs: drain it, or stop it before you remove it")]
     NodeIsUp(NodeId),
     /// Too few nodes would remain for the replicas of a shard.
     #[non_exhaustive]
+    #[error("{remaining} nodes would remain for {replicas} replicas: add a node first")]
     TooFewNodes {
         /// The nodes that would remain.
         remaining: usize,
@@ -77,10 +90,15 @@ pub enum Objection {
         replicas: usize,
     },
     /// The id of this node belongs to another directory, or to a node that has left.
+    #[error("{0} has, or had, another directory in this cluster: join under a new id")]
     IdInUse(NodeId),
     /// This node was created as a founder, but the cluster was founded without it.
+    #[error("{0} is no founder of this cluster: delete its directory, and create it with Setup::joining")]
     NotJoining(NodeId),
     /// The [`PARTITIONING`](crate::sharding::Keyed::PARTITIONING) of this node's state machine is not that of the cluster.
+    #[error(
+        "PARTITIONING is {own:?}, but the cluster has {cluster:?}: start the state machine that founded it"
+    )]
     OtherPartitioning {
         /// The partitioning of this node's state machine.
         own: Partitioning,
@@ -88,10 +106,13 @@ pub enum Objection {
         cluster: Partitioning,
     },
     /// The request needs a newer release on this node, or the release of this node is not known.
+    #[error("{0} is not known to run a release with this request: upgrade and start it, or remove it")]
     Outdated(NodeId),
     /// The delay before a repair must be at least this long.
+    #[error("the delay is below 8 heartbeat intervals: choose {0:?} or more")]
     DelayTooShort(Duration),
     /// This node has paused the planner, to take the snapshots of a backup or to restore shards.
+    #[error("{0} begins a backup, or restores shards: wait for its end")]
     Busy(NodeId),
 }
 
@@ -132,59 +153,3 @@ impl Retryable for Error {
         }
     }
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Moved(Moved { group, node, .. }) => write!(f, "the key belongs to {group}: ask {node}"),
-            Self::CrossShard => f.write_str(
-                "the keys belong to several shards: send one request for each shard; with hash slots, keys with one hash tag stay together, and ordered keys with one colocated_prefix",
-            ),
-            Self::NoKey => f.write_str("the request names no key: return one from command_keys and query_keys"),
-            Self::AnswerNotSent => f.write_str(
-                "the answer exceeds limits.message_bytes, or cannot be encoded: ask for less, or use read_here",
-            ),
-            Self::Refused(objection) => write!(f, "refused: {objection}"),
-            Self::NotApplied(cause) => replicated::Error::NotApplied(*cause).fmt(f),
-            Self::Unknown(cause) => replicated::Error::Unknown(*cause).fmt(f),
-        }
-    }
-}
-
-impl core::error::Error for Error {}
-
-impl fmt::Display for Objection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Map(error) => error.fmt(f),
-            Self::NotFounded => f.write_str("the cluster has no shards yet: start all of its founders"),
-            Self::NodeIsUp(node) => write!(f, "{node} runs: drain it, or stop it before you remove it"),
-            Self::TooFewNodes { remaining, replicas } => {
-                write!(f, "{remaining} nodes would remain for {replicas} replicas: add a node first")
-            }
-            Self::Outdated(node) => {
-                write!(
-                    f,
-                    "{node} is not known to run a release with this request: upgrade and start it, or remove it"
-                )
-            }
-            Self::DelayTooShort(least) => {
-                write!(f, "the delay is below 8 heartbeat intervals: choose {least:?} or more")
-            }
-            Self::Busy(node) => write!(f, "{node} begins a backup, or restores shards: wait for its end"),
-            Self::IdInUse(node) => {
-                write!(f, "{node} has, or had, another directory in this cluster: join under a new id")
-            }
-            Self::NotJoining(node) => write!(
-                f,
-                "{node} is no founder of this cluster: delete its directory, and create it with Setup::joining"
-            ),
-            Self::OtherPartitioning { own, cluster } => write!(
-                f,
-                "PARTITIONING is {own:?}, but the cluster has {cluster:?}: start the state machine that founded it"
-            ),
-        }
-    }
-}
-
-impl core::error::Error for Objection {}
