@@ -55,6 +55,8 @@ pub(crate) enum Detail {
 pub(crate) struct ScopeSummary {
     checked: Vec<NamedClaim>,
     skipped: Vec<NamedClaim>,
+    /// The claims of the worlds that did not pass. The verdict of such a world says what became of them.
+    attempted: Vec<NamedClaim>,
     /// Each bound that is set, with the values that it has in the worlds of this summary.
     bounds: BTreeMap<&'static str, BTreeSet<u64>>,
     /// The bounds that withheld an action.
@@ -65,9 +67,10 @@ pub(crate) struct ScopeSummary {
 
 impl ScopeSummary {
     /// The summary of the searches of one world, or of the worlds of one protocol. A claim counts as skipped
-    /// only if none of them checked it.
+    /// only if none of them searched for it, whatever the verdict of that search.
     pub(crate) fn of_reports<'a>(reports: impl IntoIterator<Item = &'a Report>) -> Self {
         let mut summary = Self::default();
+        let mut skipped = Vec::<NamedClaim>::new();
         for report in reports.into_iter().filter(|report| report.expected_violation.is_none()) {
             let remarks = &report.coverage.remarks;
             let world = (!report.name.is_empty()).then(|| format!("{}/{}", report.protocol, report.name));
@@ -80,10 +83,15 @@ impl ScopeSummary {
                 extend_distinct(&mut summary.checked, evaluated.map(|it| (it.name, it.kind)));
                 summary.add_bounds(&report.bounds);
                 summary.withholding.extend(report.withholding_bounds());
-                summary.skip(remarks.skipped.iter().copied());
+                skipped.extend(&remarks.skipped);
+            } else {
+                extend_distinct(
+                    &mut summary.attempted,
+                    report.properties.iter().map(|it| (it.name, it.kind)),
+                );
             }
         }
-        summary.skipped.retain(|claim| !summary.checked.contains(claim));
+        summary.skip(skipped);
         summary
     }
 
@@ -107,9 +115,11 @@ impl ScopeSummary {
         summary
     }
 
-    /// Names these claims as not judged, unless they were checked.
+    /// Names these claims as not judged, unless a search has checked them or tried to.
     pub(crate) fn skip(&mut self, claims: impl IntoIterator<Item = NamedClaim>) {
-        extend_distinct(&mut self.skipped, claims.into_iter().filter(|claim| !self.checked.contains(claim)));
+        let is_skipped =
+            |claim: &NamedClaim| !self.checked.contains(claim) && !self.attempted.contains(claim);
+        extend_distinct(&mut self.skipped, claims.into_iter().filter(is_skipped));
     }
 
     /// Takes `claim` off both lists, because a note says how far it was checked.

@@ -102,10 +102,15 @@ fn protocol(scenario: Scenario) -> Protocol {
 }
 
 fn status(protocol: Protocol, options: &[&str]) -> u8 {
+    status_and_output(protocol, options).0
+}
+
+fn status_and_output(protocol: Protocol, options: &[&str]) -> (u8, String) {
     let (mut output, mut errors) = (Vec::new(), Vec::new());
     let arguments = ["models", "check"].iter().chain(options).map(Into::into);
     let registry = Registry::new("models", vec![protocol]);
-    cli::run(&registry, arguments, &mut Screen::plain(&mut output, &mut errors))
+    let status = cli::run(&registry, arguments, &mut Screen::plain(&mut output, &mut errors));
+    (status, String::from_utf8([output, errors].concat()).unwrap())
 }
 
 fn report(scenario: Scenario) -> Report {
@@ -138,6 +143,10 @@ fn a_selected_world_leaves_only_the_claims_of_other_worlds() {
     assert_eq!(status(protocol(STARVES), ONLY_SAFE), 2);
     assert_eq!(status(beside(another_claim), ONLY_SAFE), 2);
     assert_eq!(status(beside(STARVES), ONLY_SAFE), 0);
+
+    // The liveness world refutes the claim that the safety world has left to it, so that claim is judged.
+    let (status, output) = status_and_output(beside(STARVES), &[]);
+    assert!(status == 1 && output.contains("VIOLATED") && !output.contains("NOT JUDGED"), "{output}");
 }
 
 const VACUOUS: Scenario = Scenario {
