@@ -289,7 +289,12 @@ impl Databases {
             }
             branch.holds_locks = false;
         }
-        if self.find(node, tx).is_none_or(|it| it.guess != Some(outcome)) {
+        // `misuse` may report work for a read-only branch. A participant that has forgotten the transaction
+        // then aborts that work, even if the transaction has committed.
+        let is_stray = outcome == Outcome::Abort
+            && self.reports.contains_key(&(node, tx))
+            && self.find(node, tx).is_some_and(|it| it.vote == Some(Vote::ReadOnly));
+        if !is_stray && self.find(node, tx).is_none_or(|it| it.guess != Some(outcome)) {
             self.learn(tx, outcome);
         }
         Request::Done { tx }
