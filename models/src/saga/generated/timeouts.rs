@@ -42,6 +42,7 @@ struct World {
     cluster: Cluster<Engine>,
     timeout: Duration,
     wall_clock: WallTime,
+    was_set_back: bool,
     /// The calls that need an answer, each with the time at which it arrived or began.
     calls: BTreeMap<SagaId, (Call, Time)>,
     /// Since when the disk has stalled, or has worked.
@@ -72,6 +73,7 @@ fn run(run: &mut Run) {
         cluster: Cluster::new(0),
         timeout,
         wall_clock: START,
+        was_set_back: false,
         calls: BTreeMap::new(),
         disk_since: Time::ZERO,
         waits: BTreeMap::new(),
@@ -87,7 +89,12 @@ fn run(run: &mut Run) {
         world.judge();
     }
     world.set_disk(true);
-    while world.cluster.machine(ME).running_calls() > 0 {
+    // The engine ignores a step back of the wall clock of up to a minute, which delays a retry by as much.
+    let patience = if world.was_set_back { 62 * SECOND } else { Duration::ZERO };
+    let end = world.cluster.now.after(patience);
+    while world.cluster.machine(ME).running_calls() > 0
+        || (!world.waits.is_empty() && world.cluster.now < end)
+    {
         world.pass(timeout);
     }
     assert_eq!(world.waits, BTreeMap::new(), "each saga settles without any answer");
@@ -131,7 +138,11 @@ impl World {
                 self.send(Command::Begun { saga, step, number });
             }
             (7..10, _) => self.set_disk(!self.cluster.node(ME).disk_works),
-            (10, _) => self.wall_clock = START.after(3600 * SECOND * random.roll(0..=9)),
+            (10, _) => {
+                let wall_clock = START.after(3600 * SECOND * random.roll(0..=9));
+                self.was_set_back |= wall_clock < self.wall_clock;
+                self.wall_clock = wall_clock;
+            }
             (11, _) if self.cluster.node(ME).disk_works => {
                 self.cluster.restart(ME);
                 self.calls.clear();
