@@ -1,11 +1,13 @@
-//! A machine with its disk and its timers. Unlike a node of the test cluster, it needs no recovery and no notices that can be cloned.
+//! A machine with its ledger and its disk. Unlike a node of the test cluster, it needs no recovery and no
+//! notices that can be cloned.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use quorate::durable::Image;
 use quorate::id::NodeId;
-use quorate::machine::{Context, Effect, EffectOf, Input, InputOf, Machine, Release};
+use quorate::ledger::{self, LedgerOf, OutputOf, PendingEffect};
+use quorate::machine::{Codec, Input, InputOf, Machine, RecordOf};
 use quorate::time::Time;
 
 use crate::generated::dice::Dice;
@@ -20,20 +22,13 @@ pub(super) struct Process<M: Machine> {
     pub(super) id: NodeId,
     pub(super) machine: M,
     pub(super) disk: DiskOf<M>,
-    pub(super) context: Effects<M>,
-    /// The process crashes after so many further effects. At zero, it is down.
-    pub(super) crash_after: Option<u32>,
-}
-
-pub(super) struct Effects<M: Machine> {
-    now: Time,
-    dice: Dice,
-    /// The effects that are not carried out yet. Each waits for all earlier ones, but see `has_slow_disk`.
-    pub(super) pending: VecDeque<EffectOf<M>>,
-    timers: Vec<(Time, M::Timer)>,
     pub(super) max_message_bytes: usize,
-    /// Whether the messages and notices that need no fsync overtake all other pending effects.
-    pub(super) has_slow_disk: bool,
+    /// The process crashes after so many further records and outputs. At zero, it is down.
+    pub(super) crash_after: Option<u32>,
+    ledger: LedgerOf<M>,
+    /// The outputs that we have taken from the ledger in order to inspect them, but not carried out yet.
+    released: VecDeque<OutputOf<M>>,
+    dice: Dice,
 }
 
 pub(super) enum Output<M: Machine> {
@@ -41,17 +36,18 @@ pub(super) enum Output<M: Machine> {
     Notice(M::Notice),
 }
 
-impl<M: Machine<Entry: Clone>> Process<M> {
+impl<M: Machine<Cell: Clone, Entry: Clone>> Process<M> {
     pub(super) fn new(id: NodeId, machine: M, disk: DiskOf<M>, dice: Dice) -> Self {
-        let context = Effects {
-            now: Time::ZERO,
-            dice,
-            pending: VecDeque::new(),
-            timers: Vec::new(),
+        Self {
+            id,
+            machine,
+            disk,
             max_message_bytes: usize::MAX,
-            has_slow_disk: false,
-        };
-        Self { id, machine, disk, context, crash_after: None }
+            crash_after: None,
+            ledger: LedgerOf::<M>::new(id),
+            released: VecDeque::new(),
+            dice,
+        }
     }
 
     pub(super) fn is_up(&self) -> bool {
@@ -60,89 +56,95 @@ impl<M: Machine<Entry: Clone>> Process<M> {
 
     pub(super) fn step(&mut self, input: InputOf<M>, now: Time) {
         if self.is_up() {
-            self.context.now = now;
-            self.machine.step(input, &mut self.context);
+            // This codec encodes nothing. It only tells the machine the limit for messages.
+            let codec = Codec::new(|_| None, |_| None, self.max_message_bytes);
+            let cx = self.ledger.context(now, || self.dice.roll(0..=u32::MAX));
+            self.machine.step(input, &mut cx.with_codec(codec));
+            self.take_released();
         }
     }
 
-    /// Carries out effects until one leaves the process.
+    /// As [`step`](Self::step), and shows the outputs of that step in the order in which they will leave.
+    pub(super) fn step_and_peek(
+        &mut self,
+        input: InputOf<M>,
+        now: Time,
+    ) -> impl Iterator<Item = &OutputOf<M>> {
+        let released_before = self.released.len();
+        let pending_before = self.pending_outputs().count();
+        self.step(input, now);
+        self.released.iter().skip(released_before).chain(self.pending_outputs().skip(pending_before))
+    }
+
+    /// Carries out effects until one leaves the process. The disk is slow: it writes one record at a time, and
+    /// only when no output can leave without that record.
     pub(super) fn next_output(&mut self, now: Time) -> Option<Output<M>> {
-        while self.is_up() {
-            let effect = self.context.take_next()?;
+        while self.is_up() && (self.ledger.has_pending() || !self.released.is_empty()) {
+            if self.crash_after == Some(1) {
+                self.crash();
+                break;
+            }
             self.crash_after = self.crash_after.map(|effects| effects - 1);
-            match effect {
-                _ if !self.is_up() => {}
-                Effect::Persist(record) => self.disk.apply(record).expect("each record fits the disk"),
-                Effect::Send { to, message, .. } if to == self.id => {
-                    self.step(Input::Message { from: to, message }, now);
+            match self.released.pop_front() {
+                None => self.write_pending(1),
+                Some(ledger::Output::Send { to, message }) => return Some(Output::Message(to, message)),
+                Some(ledger::Output::Notify(notice)) => return Some(Output::Notice(notice)),
+                Some(ledger::Output::Loopback(message)) => {
+                    self.step(Input::Message { from: self.id, message }, now);
                 }
-                Effect::Send { to, message, .. } => return Some(Output::Message(to, message)),
-                Effect::Notify { notice, .. } => return Some(Output::Notice(notice)),
-                Effect::Load { log, from, upto } => {
+                Some(ledger::Output::Load { log, from, upto }) => {
                     let entries = self.disk.range(log, from..=upto).cloned().collect();
                     self.step(Input::Loaded { log, from, entries }, now);
                 }
-                Effect::SetTimer { .. } | Effect::CancelTimer(_) => {}
             }
         }
         None
     }
 
-    /// Prepares a crash in which up to `most` pending records become durable. One fsync covers several steps,
-    /// so the messages and notices between those records are lost.
+    /// The outputs that wait for an fsync.
+    pub(super) fn pending_outputs(&self) -> impl Iterator<Item = &OutputOf<M>> {
+        self.ledger
+            .pending()
+            .filter_map(|it| if let PendingEffect::Output(output) = it { Some(output) } else { None })
+    }
+
+    /// The records that are not durable yet.
+    pub(super) fn pending_records(&self) -> impl Iterator<Item = &RecordOf<M>> {
+        self.ledger
+            .pending()
+            .filter_map(|it| if let PendingEffect::Record(record) = it { Some(record) } else { None })
+    }
+
+    /// Makes up to `most` pending records durable with one fsync. If a crash follows, the messages and notices
+    /// between those records are lost.
     pub(super) fn write_pending(&mut self, most: usize) {
-        if !self.is_up() {
-            return;
+        if self.is_up()
+            && let Some(batch) = self.ledger.begin_batch(most)
+        {
+            for record in self.ledger.batch() {
+                self.disk.apply(record.clone()).expect("each record fits the disk");
+            }
+            self.ledger.complete(batch);
+            self.take_released();
         }
-        let pending = self.context.pending.drain(..);
-        let records =
-            pending.filter_map(|it| if let Effect::Persist(record) = it { Some(record) } else { None });
-        records.take(most).for_each(|record| self.disk.apply(record).expect("each record fits the disk"));
     }
 
     /// Removes a timer that is due.
     pub(super) fn take_due_timer(&mut self, now: Time) -> Option<M::Timer> {
-        let due = self.context.timers.iter().position(|(due, _)| *due <= now).filter(|_| self.is_up())?;
-        Some(self.context.timers.remove(due).1)
-    }
-}
-
-impl<M: Machine> Effects<M> {
-    fn take_next(&mut self) -> Option<EffectOf<M>> {
-        let is_immediate = |effect: &EffectOf<M>| {
-            matches!(
-                effect,
-                Effect::Send { release: Release::Immediate, .. }
-                    | Effect::Notify { release: Release::Immediate, .. }
-            )
-        };
-        let overtaking = if self.has_slow_disk { self.pending.iter().position(is_immediate) } else { None };
-        self.pending.remove(overtaking.unwrap_or(0))
-    }
-}
-
-impl<M: Machine> Context<M> for Effects<M> {
-    fn now(&self) -> Time {
-        self.now
+        if self.is_up() { self.ledger.expire(now) } else { None }
     }
 
-    fn choose(&mut self, upto: u32) -> u32 {
-        self.dice.roll(0..=upto.saturating_sub(1))
-    }
-
-    fn max_message_bytes(&self) -> usize {
-        self.max_message_bytes
-    }
-
-    fn emit(&mut self, effect: EffectOf<M>) {
-        match effect {
-            Effect::SetTimer { timer, after } => {
-                self.timers.retain(|(_, other)| *other != timer);
-                let delay = after.at(self.dice.roll(0..=u32::MAX));
-                self.timers.push((self.now.after(delay), timer));
-            }
-            Effect::CancelTimer(timer) => self.timers.retain(|(_, other)| *other != timer),
-            effect => self.pending.push_back(effect),
+    /// A crash may lose an immediate message although the records before it have become durable. Our slow disk
+    /// never gets ahead of a released message, so we let it write a few records here.
+    fn crash(&mut self) {
+        if self.released.iter().all(|it| matches!(it, ledger::Output::Send { .. })) {
+            let records = self.dice.pick(&[0, 0, 1, 2]);
+            self.write_pending(records);
         }
+        self.crash_after = Some(0);
+    }
+
+    fn take_released(&mut self) {
+        self.released.extend(std::iter::from_fn(|| self.ledger.next_output()));
     }
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use quorate::durable::{JOURNAL, Record, Recover};
 use quorate::id::{ClusterId, NodeId};
 use quorate::internal::on_raft::stored_image;
+use quorate::ledger;
 use quorate::machine::{Input, InputOf, Machine, Origin};
 use quorate::on_raft::{self, ChangeOf, Managed, Member, Message, MessageOf, OnRaft, Request};
 use quorate::raft::{self, Raft};
@@ -143,7 +144,7 @@ impl Group {
         let replica = Node::recover(self.members[&me].clone(), &disk, 0).expect("a replica recovers");
         let mut process = Process::new(me, replica, disk, self.dice.fork());
         if self.limits.has_message_limit {
-            process.context.max_message_bytes = MESSAGE_BYTES;
+            process.max_message_bytes = MESSAGE_BYTES;
         }
         self.replicas.insert(me, process);
         self.step(me, Input::Start);
@@ -209,7 +210,16 @@ impl Group {
             Notice::NotLeader { request, .. } | Notice::Full { request } => {
                 self.pending.remove(&request.id).expect("each order is answered once");
             }
-            Notice::LeadershipLost { .. } => self.pending.retain(|_, (other, _)| *other != node),
+            // This notice is immediate, so it overtakes the replies that wait for an fsync. Only those may
+            // still arrive.
+            Notice::LeadershipLost { .. } => {
+                let is_overtaken = |id| {
+                    self.replicas[&node].pending_outputs().any(
+                        |it| matches!(it, ledger::Output::Notify(Notice::Inner(reply)) if reply.id == id),
+                    )
+                };
+                self.pending.retain(|id, (other, _)| *other != node || is_overtaken(*id));
+            }
             Notice::LevelActivated { level } => {
                 assert!(*level <= self.level, "level {level} needs the support of all members");
                 assert!(

@@ -240,7 +240,8 @@ impl Contract {
                 Action::Drained => {
                     assert!(
                         self.callers.values().all(|it| it.has_id || it.is_doomed),
-                        "a clean stop waits for its queue"
+                        "a clean stop waits for its queue, but {actions:?} leaves {:?}",
+                        self.callers
                     );
                 }
                 _ => {}

@@ -10,7 +10,8 @@ use quorate::internal::commit::{
     Action, AfterReport, Call, CallLimits, Catalog, Dispatcher, Host, Main, Notice, Owner, Request, Roster,
     Slot, Stored,
 };
-use quorate::machine::{Capabilities, Effect, Input, InputOf, Machine};
+use quorate::ledger;
+use quorate::machine::{Capabilities, Input, InputOf, Machine};
 use quorate::time::Time;
 
 use super::RECEIPTS;
@@ -119,7 +120,6 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
             is_draining: false,
             is_drained: false,
         };
-        site.process.context.has_slow_disk = true;
         site.attach_resources(&config, outside);
         site.process.step(Input::Start, outside.now);
         site
@@ -180,9 +180,7 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
     /// to and including it. A crash at a random effect would hardly ever fall between the copy and the
     /// discard.
     pub(super) fn records_until_copied_receipt(&self) -> Option<usize> {
-        let pending = self.process.context.pending.iter();
-        let records =
-            pending.filter_map(|it| if let Effect::Persist(record) = it { Some(record) } else { None });
+        let records = self.process.pending_records();
         let appends = Vec::from_iter(records.map(|it| matches!(it, Record::Append { log: RECEIPTS, .. })));
         // Each new receipt is followed by its vote, so the second of two adjacent receipts is a copy.
         appends.windows(2).position(|pair| pair == [true, true]).map(|first| first + 2)
@@ -244,17 +242,16 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
             Message::Declined { tx, reason } => Some(Notice::Declined { tx, from, reason }),
             _ => None,
         };
-        let before = self.process.context.pending.len();
-        self.process.step(Input::Message { from, message }, now);
-        let effects = self.process.context.pending.iter().skip(before);
-        let mut notices =
-            effects.filter_map(|it| if let Effect::Notify { notice, .. } = it { Some(notice) } else { None });
+        let is_up = self.process.is_up();
+        let outputs = self.process.step_and_peek(Input::Message { from, message }, now);
+        let mut notices = outputs
+            .filter_map(|it| if let ledger::Output::Notify(notice) = it { Some(notice) } else { None });
         if self.setup.is_served && self.is_draining {
             assert!(
                 !notices.any(|it| matches!(it, Notice::Prepare { .. })),
                 "a draining resource takes no new work"
             );
-        } else if declined.is_some() && self.process.is_up() {
+        } else if declined.is_some() && is_up {
             assert_eq!(notices.next(), declined.as_ref(), "the coordinator learns the reason for a vote");
         }
     }
@@ -384,11 +381,10 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
             _ => None,
         };
         let input: InputOf<Host<Work, M>> = Input::Request(request);
-        self.process.step(input, now);
+        let mut outputs = self.process.step_and_peek(input, now);
         if let Some(declined) = declined {
-            let mut effects = self.process.context.pending.iter();
             let is_sent =
-                effects.any(|it| matches!(it, Effect::Send { message, .. } if *message == declined));
+                outputs.any(|it| matches!(it, ledger::Output::Send { message, .. } if *message == declined));
             assert!(is_sent, "{declined:?} is sent");
         }
     }

@@ -7,7 +7,8 @@ use quorate::durable::{Identity, Image, Recover};
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::internal::hidden::on_raft::Timer;
 use quorate::internal::replicated::{Condition, Vitals, Watch};
-use quorate::machine::{Effect, Input};
+use quorate::ledger;
+use quorate::machine::Input;
 use quorate::on_raft::{self, ChangeOf, ClientRequest, GroupClient, Managed, Message, Request};
 use quorate::raft::{self, ChangeError, MemberChange, Refusal, Status};
 use quorate::time::Time;
@@ -339,11 +340,10 @@ impl Group {
         let now = self.now;
         for _ in 0..=self.dice.index(self.limits.steps) {
             let order = self.new_order(node, Task::Write { lines: vec![line(20)], adds_work: false });
-            self.process(node).step(Input::Request(Request::Inner(order)), now);
+            let mut outputs = self.process(node).step_and_peek(Input::Request(Request::Inner(order)), now);
             // A write during a transfer stops the machine. `on_notice` takes that notice as the end of all
             // pending orders, so no later order may be pending when it arrives.
-            let stops = |it: &_| matches!(it, Effect::Notify { notice: Notice::LeadershipLost { .. }, .. });
-            if self.process(node).context.pending.iter().any(stops) {
+            if outputs.any(|it| matches!(it, ledger::Output::Notify(Notice::LeadershipLost { .. }))) {
                 break;
             }
         }
