@@ -114,7 +114,7 @@ fn judge(wait: Wait, random: &mut Dice) {
 }
 
 impl Episode {
-    fn set_clock(&mut self, clock: WallTime) {
+    const fn set_clock(&mut self, clock: WallTime) {
         self.fixture.set_clock(clock);
         self.clock = clock;
     }

@@ -1,11 +1,16 @@
-//! An engine with its disk and its timer. Unlike a `testing::Node`, it recovers only at a restart, so long runs are cheap.
+//! An engine with its ledger and its disk. Unlike a `testing::Node`, it recovers only at a restart, so long runs
+//! are cheap.
+//!
+//! The engine's monotonic clock stays at zero, so no call times out (`timeouts.rs` covers that). The due time of
+//! the ledger's timer is therefore the time that remains, and we shorten it as the wall clock advances.
 
 use std::time::Duration;
 
 use quorate::durable::{Record, Recover};
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::internal::saga::hold_all;
-use quorate::machine::{Context, Effect, EffectOf, Input, Machine, RecordOf};
+use quorate::ledger::{LedgerOf, Output};
+use quorate::machine::{Input, InputOf, Machine, RecordOf};
 use quorate::saga::Version;
 use quorate::saga::workflow::{
     Call, Command, Config, Engine, Entry, Member, Notice, Plan, Request, WallTime,
@@ -16,6 +21,7 @@ use quorate::time::Time;
 use crate::generated::dice::Dice;
 use crate::generated::inputs::record;
 
+const ME: NodeId = NodeId(1);
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 pub(super) const START: WallTime = WallTime(1 << 60);
 
@@ -32,19 +38,20 @@ pub(super) struct Backup {
     disk: DiskOf<Engine>,
 }
 
-#[derive(Clone, Default)]
+#[derive(Clone)]
 struct Host {
     now: WallTime,
-    timer: Option<WallTime>,
+    ledger: LedgerOf<Engine>,
     disk: DiskOf<Engine>,
-    /// The records of the last step, which are not on the disk yet.
+    /// The records of the last step. The ledger takes them as durable, but we apply them to `disk` only before
+    /// the next step, so that a generator can still decide that the engine crashed while it wrote them.
     records: Vec<RecordOf<Engine>>,
     notices: Vec<Notice>,
 }
 
 impl Fixture {
     pub(super) fn new(config: &Config) -> Self {
-        Self { engine: Engine::new(member(config)).unwrap(), host: Host::default() }
+        Self { engine: Engine::new(member(config)).unwrap(), host: Host::new(DiskOf::<Engine>::default()) }
     }
 
     /// The engine of a new cluster that is recovered from `backup`. Gives `config` a new id and nonce.
@@ -52,10 +59,7 @@ impl Fixture {
         config.cluster.0 += 1;
         config.nonce += 1;
         hold_all(owner, &mut disk, config.cluster).unwrap();
-        Self {
-            engine: Engine::recover(member(config), &disk, 0).unwrap(),
-            host: Host { disk, ..Host::default() },
-        }
+        Self { engine: Engine::recover(member(config), &disk, 0).unwrap(), host: Host::new(disk) }
     }
 
     /// A copy of the disk, without the last `lost_records` of the last step.
@@ -69,24 +73,23 @@ impl Fixture {
     pub(super) fn send(&mut self, now: WallTime, command: Command) -> Vec<Notice> {
         record_command(&command);
         self.host.write();
-        self.host.now = now;
-        self.engine.step(Input::Request(Request { now, command }), &mut self.host);
+        self.host.advance(now);
+        self.step(Input::Request(Request { now, command }));
         std::mem::take(&mut self.host.notices)
     }
 
     /// Expires the timer if it is due, and returns whether the engine then asks for the time.
     pub(super) fn wants_time(&mut self, now: WallTime) -> bool {
-        self.host.now = now;
-        if self.host.timer.take_if(|at| *at <= now).is_some() {
-            self.engine.step(Input::Timer(()), &mut self.host);
+        self.host.advance(now);
+        if self.host.ledger.expire(Time::ZERO).is_some() {
+            self.step(Input::Timer(()));
         }
         self.host.notices.pop() == Some(Notice::TimeWanted)
     }
 
     /// The wall clock jumps. The timer does not depend on it.
-    pub(super) fn set_clock(&mut self, now: WallTime) {
-        let before = std::mem::replace(&mut self.host.now, now);
-        self.host.timer = self.host.timer.map(|at| WallTime(now.0 + at.0.saturating_sub(before.0)));
+    pub(super) const fn set_clock(&mut self, now: WallTime) {
+        self.host.now = now;
     }
 
     /// The records of the last step.
@@ -133,8 +136,22 @@ impl Fixture {
             self.engine.check_durable_state(&self.host.disk).unwrap();
         }
         self.engine = Engine::recover(member(config), &self.host.disk, 0).unwrap();
-        self.engine.step(Input::Start, &mut self.host);
+        self.host.ledger = LedgerOf::<Engine>::new(ME);
+        self.step(Input::Start);
         assert_eq!(self.host.notices.pop(), Some(Notice::TimeWanted));
+    }
+
+    fn step(&mut self, input: InputOf<Engine>) {
+        let Host { ledger, records, notices, .. } = &mut self.host;
+        self.engine.step(input, &mut ledger.context(Time::ZERO, || 0));
+        if let Some(batch) = ledger.begin_batch(usize::MAX) {
+            records.extend(ledger.batch().cloned());
+            ledger.complete(batch);
+        }
+        while let Some(output) = ledger.next_output() {
+            let Output::Notify(notice) = output else { panic!("an engine has emitted {output:?}") };
+            notices.push(notice);
+        }
     }
 }
 
@@ -167,33 +184,27 @@ fn record_command(command: &Command) {
 }
 
 fn member(config: &Config) -> Member {
-    Member { me: NodeId(1), config: config.clone().into() }
+    Member { me: ME, config: config.clone().into() }
 }
 
 impl Host {
+    fn new(disk: DiskOf<Engine>) -> Self {
+        let ledger = LedgerOf::<Engine>::new(ME);
+        Self { now: WallTime(0), ledger, disk, records: Vec::new(), notices: Vec::new() }
+    }
+
+    /// Time passes until the wall clock shows `now`.
+    fn advance(&mut self, now: WallTime) {
+        if let Some(due) = self.ledger.next_due() {
+            let remaining = self.now.0.saturating_add(due.0).saturating_sub(now.0);
+            self.ledger.timers_mut().set((), Time(remaining));
+        }
+        self.now = now;
+    }
+
     fn write(&mut self) {
         for record in self.records.drain(..) {
             self.disk.apply(record).unwrap();
-        }
-    }
-}
-
-impl Context<Engine> for Host {
-    fn now(&self) -> Time {
-        Time::ZERO
-    }
-
-    fn choose(&mut self, _: u32) -> u32 {
-        0
-    }
-
-    fn emit(&mut self, effect: EffectOf<Engine>) {
-        match effect {
-            Effect::Persist(record) => self.records.push(record),
-            Effect::Notify { notice, .. } => self.notices.push(notice),
-            Effect::SetTimer { after, .. } => self.timer = Some(self.now.after(after.at(0))),
-            Effect::CancelTimer(()) => self.timer = None,
-            other => panic!("an engine has emitted {other:?}"),
         }
     }
 }
