@@ -76,7 +76,7 @@ pub enum Notice<R, N> {
         term: Term,
     },
     /// The leadership that began in `term` has ended. Requests without a reply may have taken effect or not, as after a
-    /// crash.
+    /// crash. This notice does not wait for an fsync, so the reply to a committed request may still follow it.
     LeadershipLost {
         /// The term.
         term: Term,

@@ -90,10 +90,9 @@ impl<W> Admission<W> {
         }
     }
 
-    /// Whether any transaction is queued for permits, or holds permits and still waits for the coordinator's
-    /// `Begun` or `Refused`.
+    /// Whether any transaction is queued for permits.
     pub(super) fn has_applicants(&self) -> bool {
-        !self.queues.is_empty() || !self.beginning.is_empty()
+        !self.queues.is_empty()
     }
 
     /// Admits `applicant` and returns it, if permits are free and nobody of its class is queued ahead.

@@ -227,7 +227,9 @@ impl<W: Work> Dispatcher<W> {
             }
         }
         self.admit(out);
-        if ends_step && self.is_draining && self.unfinished == 0 && !self.admission.has_applicants() {
+        // `unfinished` counts only the transactions that have reached the host.
+        let has_unbegun = self.admission.has_applicants() || self.waiters.has_beginning();
+        if ends_step && self.is_draining && self.unfinished == 0 && !has_unbegun {
             self.is_draining = false;
             out.push(Action::Drained);
         }

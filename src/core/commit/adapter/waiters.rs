@@ -77,6 +77,11 @@ impl Waiters {
         self.roster.begin(id, branches)
     }
 
+    /// Whether any transaction still waits for the coordinator's `Begun` or `Refused`.
+    pub(super) fn has_beginning(&self) -> bool {
+        !self.beginning.is_empty()
+    }
+
     pub(super) fn on_notice(&mut self, notice: Notice, now: Time) -> Option<Verdict> {
         match notice {
             Notice::Begun { id, tx } => {
