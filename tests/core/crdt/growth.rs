@@ -3,9 +3,11 @@
 use std::hash::{Hash, Hasher};
 
 use quorate::crdt::sync::{AntiEntropy, Config, Digest, Request};
-use quorate::crdt::{DotStore, GCounter, LwwRegister, MapOp, OrMap};
+use quorate::crdt::{DotStore, GCounter, LwwRegister, MapOp, OrMap, RecordMap, RecordMapOp};
 use quorate::id::NodeId;
 use quorate::machine::Input;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::network::{ID, Network};
 
@@ -58,7 +60,10 @@ fn a_start_bounds_the_deltas_of_a_long_log() {
     assert!(megabytes(&network.peers[0].machine) < 10);
 }
 
-fn change_all(network: &mut Views, ops: impl Iterator<Item = MapOp<u32, u64>>) {
+fn change_all<S: DotStore + Serialize + DeserializeOwned>(
+    network: &mut Network<S>,
+    ops: impl Iterator<Item = S::Op>,
+) {
     network.step(0, Input::Request(Request::ChangeAll { id: ID, wall_ms: 0, ops: ops.collect() }));
     network.deliver(usize::MAX);
     network.tick();
@@ -125,13 +130,24 @@ fn counters_cause_no_pruning_that_is_not_worth_it() {
     count_views(&mut mostly_lasting, 33, 200);
     assert_eq!(prunings(&mostly_lasting), 0);
 
-    let mut removed = views(2, Config::ADAPTIVE_PRUNING);
-    removed.peers[1].is_cut_off = true;
-    count_views(&mut removed, 34, 200);
-    change_all(&mut removed, (0..200).map(MapOp::Remove));
-    removed.peers[1].is_cut_off = false;
-    removed.settle();
-    assert_eq!(prunings(&removed), 0);
+    // The pruning waits for the absent member, and the counters may be gone when that returns. An `OrMap`
+    // would refuse their removal.
+    for (removed, expected) in [(0, 1), (200, 0)] {
+        let mut network = Network::<RecordMap<u32, GCounter>>::configured(2, usize::MAX, |config| {
+            config.set_max_log_entries(2);
+        });
+        network.peers[1].is_cut_off = true;
+        change_all(&mut network, (0..200).map(|page| RecordMapOp::Insert(page, vec![1])));
+        for _ in 0..34 {
+            network.restart(0);
+            change_all(&mut network, (0..200).map(|page| RecordMapOp::Update(page, 1)));
+        }
+        change_all(&mut network, (0..removed).map(RecordMapOp::Remove));
+        network.peers[1].is_cut_off = false;
+        network.settle();
+        let generations = network.peers[0].machine.digest().generations;
+        assert_eq!(generations.get(&NodeId(0)).map_or(0, |last| last.number()), expected);
+    }
 }
 
 /// The hash of the wire format, for a digest without generations and decisions.

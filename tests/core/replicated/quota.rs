@@ -296,7 +296,15 @@ fn the_last_bytes_of_a_disk_are_kept_for_reads() {
 #[test]
 #[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn useless_deletions_cause_few_snapshots_and_a_real_one_still_counts() {
-    let (mut fixture, node) = (Fixture::new([DISK_BYTES; 3], |_| {}), NODES[0]);
+    // The pause between two snapshots doubles, which allows six in 70 s.
+    assert_snapshots_for_useless_deletions(2, 6);
+    // From level 3 on, a comparison of responses follows each of these deletions. On so small a disk, the
+    // log then reaches its limit of a kilobyte before the longer pauses end.
+    assert_snapshots_for_useless_deletions(3, 10);
+}
+
+fn assert_snapshots_for_useless_deletions(level: u32, most: u64) {
+    let (mut fixture, node) = (Fixture::new([DISK_BYTES; 3], |config| config.max_level = level), NODES[0]);
     // Each snapshot frees the overhead of the log.
     for _ in 0..3 {
         fixture.fill(node);
@@ -308,7 +316,7 @@ fn useless_deletions_cause_few_snapshots_and_a_real_one_still_counts() {
         fixture.write(node, Command::DeleteNothing, None).unwrap();
         fixture.wait(1);
     }
-    assert!((1..=6).contains(&(saved(&fixture) - before)), "{}", saved(&fixture) - before);
+    assert!((1..=most).contains(&(saved(&fixture) - before)), "{}", saved(&fixture) - before);
     assert_eq!(fixture.write(node, Command::Clear, None), Ok(0));
     fixture.wait(33);
     assert!(fixture.fill(node).0 as u64 * 500 > DISK_BYTES / 4);
