@@ -30,10 +30,12 @@ pub(super) enum Trouble {
 }
 
 impl Trouble {
-    /// Another attempt may succeed after the first rejection, and not after the second.
-    pub(super) const ALL: [Self; 5] = [
+    /// Another attempt may succeed after the first rejection. After the second, that depends on the other members.
+    /// The third is final.
+    pub(super) const ALL: [Self; 6] = [
         Self::Rejected(Cause::Stopped),
         Self::Rejected(Cause::DiskFull(NodeId(1))),
+        Self::Rejected(Cause::NotEncodable),
         Self::Stop,
         Self::AnswerNotSent,
         Self::Unproven,
