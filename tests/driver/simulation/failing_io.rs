@@ -19,9 +19,9 @@ pub fn copy_store(node: &SimNode<impl Daemon>, directory: &str) -> Files {
     node.files("/data").unwrap().into_iter().map(copy).collect()
 }
 
-/// The settings for [`Workstation::fail_each_call`], which takes hours of virtual time.
+/// The settings for [`Workstation::fail_each_call`], whose virtual time grows with the square of the calls.
 pub fn on_a_slow_disk() -> Simulation {
-    crate::scenario(0..1).repeat_first(0).time_limit(Duration::from_secs(10 * 3600))
+    crate::scenario(0..1).repeat_first(0).time_limit(Duration::from_secs(48 * 3600))
 }
 
 /// The host of an operator. It runs no node, so each call of its disk belongs to the operation under test.
