@@ -116,7 +116,8 @@ fn a_leader_replaces_a_damaged_snapshot_for_its_follower() {
     group.cut_off = None;
     let has_all = |group: &Group| group.hosts[&follower].node.machine().state().0.len() == 60;
     group.run_until("the follower catches up", has_all);
-    assert!(group.warnings.first().is_some_and(|it| it.contains(".snap is damaged")), "{:?}", group.warnings);
+    // A leader that waited for its next regular snapshot would read the damaged one again and again.
+    assert!(matches!(&group.warnings[..], [it] if it.contains(".snap is damaged")), "{:?}", group.warnings);
 }
 
 type ProbeStore = WalStore<u64, u64>;

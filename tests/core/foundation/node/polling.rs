@@ -133,17 +133,20 @@ fn a_round_applies_only_a_few_steps_of_a_backlog() {
 
 #[test]
 fn a_load_precedes_the_batch_of_later_records() {
-    let mut node = started(ONE);
-    let load = Effect::Load { log: LogId(0), from: 1, upto: 1 };
-    node.request(std::iter::repeat_n(load, 40).chain([put()]).collect(), Time::ZERO);
-    let mut is_load = Vec::new();
-    while node.deadline().is_some() {
-        if let Some(TypedAction::Store(job)) = node.poll(Time::ZERO) {
-            is_load.push(matches!(job, StoreJob::Load(_)));
-            node.done(job.run(&mut Image::default()).unwrap(), Time::ZERO);
+    // A round can end while the last loads wait in the ledger, or after they have left it.
+    for count in 1..=40 {
+        let mut node = started(ONE);
+        let load = Effect::Load { log: LogId(0), from: 1, upto: 1 };
+        node.request(std::iter::repeat_n(load, count).chain([put()]).collect(), Time::ZERO);
+        let mut is_load = Vec::new();
+        while node.deadline().is_some() {
+            if let Some(TypedAction::Store(job)) = node.poll(Time::ZERO) {
+                is_load.push(matches!(job, StoreJob::Load(_)));
+                node.done(job.run(&mut Image::default()).unwrap(), Time::ZERO);
+            }
         }
+        assert_eq!(is_load, [vec![true; count], vec![false]].concat());
     }
-    assert_eq!(is_load, [[true; 40].as_slice(), &[false]].concat());
 }
 
 #[test]
