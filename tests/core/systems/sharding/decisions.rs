@@ -12,13 +12,27 @@ use quorate::sharding::{
 use quorate::time::Time;
 use quorate_core::internal::sharding::{
     Answer, BackupAttempts, BackupFailure, BackupHeader, Checkup, Contacts, Error, Failure, MoveRun,
-    OfferWatch, Reach, RouteAttempts, Timing, admits_backup, record_predecessor,
+    OfferWatch, Reach, RouteAttempts, RouteWindows, Timing, admits_backup, record_predecessor,
 };
 
 use crate::pure::{A, B, Shards, founded, key};
 
 fn latest_move(shards: &Shards) -> MoveId {
     shards.layout().moves().last().unwrap().id
+}
+
+/// Each lost attempt is sent again, and those copies would lengthen the backlog that has caused the silence.
+#[test]
+fn only_the_oldest_attempt_at_a_silent_group_is_lost() {
+    let replica = quorate::replicated::Config::new(quorate::raft::Config::new(ClusterId(1), [NodeId(1)]));
+    let mut windows = RouteWindows::new(&Timing::default(), &replica);
+    let deadline = Time::ZERO.after(Duration::from_secs(10));
+    let follows_loss = false;
+    let attempts = [(); 3].map(|()| windows.begin(A, Some(100), follows_loss, deadline, Time::ZERO));
+    for (millis, expected) in [(900, [false; 3]), (1100, [true, false, false])] {
+        windows.end_interval(Time::ZERO.after(Duration::from_millis(millis)));
+        assert_eq!(attempts.map(|attempt| windows.is_lost(attempt)), expected);
+    }
 }
 
 #[test]

@@ -202,7 +202,8 @@ fn a_returning_node_is_unready_while_it_applies() {
 /// partition began. They must not make it mistake what it has missed for an ordinary backlog.
 #[test]
 fn a_node_that_returns_under_load_catches_up_first() {
-    crate::scenario(2..5).run(async |sim| {
+    // Only about one seed in ten has such appends.
+    crate::scenario(1..21).run(async |sim| {
         let [leader, follower, _] = elected(sim, &sim.service::<Counter>(3)).await;
         let offer_half_the_capacity = async |service: &Service<Counter>| {
             for _ in 0..400 {

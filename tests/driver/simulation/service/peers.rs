@@ -63,6 +63,8 @@ fn a_follower_that_starts_without_a_way_out_is_never_ready() {
         for _ in 0..30 {
             let report = health(&mute).await;
             assert!(!report.is_ready() && report.is_live(), "{report}");
+            let seems_to_catch_up = matches!(report.condition, Condition::CatchingUp(_));
+            assert!(!seems_to_catch_up || report.status.leader.is_none(), "{report}");
             sim.sleep(100 * MILLISECOND).await;
         }
         assert_eq!(health(&mute).await.condition, Condition::LeaderUnreachable(leader.id()));
