@@ -138,9 +138,9 @@ impl Simulated for RaftSpec {
             wrong_starts: self.joiners == 0,
             slowest_write: Some(self.config.election_timeout.max * SLOWEST_WRITE_TIMEOUTS),
             slowest_message: Some(self.config.election_timeout.min / 3),
-            // `message_bytes` counts each entry as one byte. At this speed, a follower that lacks the whole
-            // log needs several election timeouts to receive it.
-            slowest_byte: Some(self.config.election_timeout.min / 4),
+            // `message_bytes` counts each entry as one byte. At this speed, an append of a few entries
+            // takes longer than an election timeout, so heartbeats must overtake it.
+            slowest_byte: Some(self.config.election_timeout.min),
             // A new cluster cannot finish registration unless every node is up, so no node may be lost
             // permanently in that case.
             lost_max: if self.has_new_stores { 0 } else { (self.config.voters.len() - 1) / 2 },
