@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate::durable::{Image, Record, Recover};
 use quorate::id::{CellId, LogId, NodeId, RequestId};
-use quorate::machine::{Effect, Release};
+use quorate::machine::{Context, Effect, Input, InputOf, Machine, Never, Release};
 use quorate::node::{StoreJob, TypedAction, TypedNode, WireAction};
 use quorate::replicated::{Replica, Request};
 use quorate::testing::conformance::{self, Observation, Probe};
@@ -131,22 +131,38 @@ fn a_round_applies_only_a_few_steps_of_a_backlog() {
     assert_eq!(applied, WRITES);
 }
 
+/// Requests 40 loads and then a write. Unlike `Probe`, it emits no notice for a load, which would hold the write
+/// back by itself.
+struct QuietLoader;
+
+impl Machine for QuietLoader {
+    type Config = ();
+    type Message = Never;
+    type Timer = Never;
+    type Request = Never;
+    type Cell = u64;
+    type Entry = u64;
+    type Notice = Never;
+
+    fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
+        if matches!(input, Input::Start) {
+            (0..40).for_each(|_| cx.load(LogId(0), 1, 1));
+            cx.persist(Record::Put { cell: CellId(0), value: 1 });
+        }
+    }
+}
+
 #[test]
 fn a_load_precedes_the_batch_of_later_records() {
-    // A round can end while the last loads wait in the ledger, or after they have left it.
-    for count in 1..=40 {
-        let mut node = started(ONE);
-        let load = Effect::Load { log: LogId(0), from: 1, upto: 1 };
-        node.request(std::iter::repeat_n(load, count).chain([put()]).collect(), Time::ZERO);
-        let mut is_load = Vec::new();
-        while node.deadline().is_some() {
-            if let Some(TypedAction::Store(job)) = node.poll(Time::ZERO) {
-                is_load.push(matches!(job, StoreJob::Load(_)));
-                node.done(job.run(&mut Image::default()).unwrap(), Time::ZERO);
-            }
+    let mut node = TypedNode::new(ONE, QuietLoader, 7);
+    let mut is_load = Vec::new();
+    while node.deadline().is_some() {
+        if let Some(TypedAction::Store(job)) = node.poll(Time::ZERO) {
+            is_load.push(matches!(job, StoreJob::Load(_)));
+            node.done(job.run(&mut Image::default()).unwrap(), Time::ZERO);
         }
-        assert_eq!(is_load, [vec![true; count], vec![false]].concat());
     }
+    assert_eq!(is_load, [[true; 40].as_slice(), &[false]].concat());
 }
 
 #[test]
