@@ -139,11 +139,12 @@ pub(crate) fn a_server_may_deny_its_identifier(fixture: &mut Fixture) {
     admin.batch_execute("GRANT ALL ON FUNCTION pg_control_system TO PUBLIC").unwrap();
 }
 
-/// Prepares three shared branches on one session. An operator ends them, so only their receipts show which have committed.
+/// Prepares more shared branches than the pool opens sessions for them, so some reuse a session. An operator ends them, so
+/// only their receipts show which have committed.
 fn receipts_show_the_outcomes(fixture: &Fixture, database: &Database, first: u32) {
     let mut admin = fixture.admin();
     let work = "INSERT INTO entry VALUES (1)".to_owned();
-    for (verb, number) in ["COMMIT", "COMMIT", "ROLLBACK"].into_iter().zip(first..) {
+    for (verb, number) in ["COMMIT"; 8].into_iter().chain(["ROLLBACK"]).zip(first..) {
         let id: BranchId = format!("quorate-00000000000000a7-s1-100-{number}").parse().unwrap();
         block_on(database.prepare(&id, &work)).unwrap();
         admin.batch_execute(&format!("{verb} PREPARED '{id}'")).unwrap();

@@ -147,6 +147,8 @@ impl Engine {
 impl Engine {
     /// The next event of saga `id`: from its own state, or from that of its parent or of a child.
     pub(super) fn next_event(&self, id: SagaId) -> Option<Event> {
+        // The state of a held saga may be outdated. Its deadline may seem to have passed although the lost
+        // cluster has called the pivot in time.
         let (saga, plan) = self.planned(id).filter(|(saga, _)| saga.ended_at.is_none() && !saga.is_held)?;
         if let Some(cause) = self.parent_undoes(id).filter(|_| saga.progress.cause.is_none())
             && plan.definition.pivot().is_none()

@@ -26,7 +26,7 @@ pub(super) enum Due {
 
 impl Workflow {
     /// The next event that we can record without waiting for any input, such as a passed deadline, a skipped
-    /// step or the end of the saga. `started` are the steps that have a child.
+    /// step or the end of the saga. The saga must be open, and not held. `started` are the steps that have a child.
     pub(super) fn next_event(
         &self,
         plan: &Plan,
@@ -34,14 +34,6 @@ impl Workflow {
         clock: Clock,
         started: StepSet,
     ) -> Option<Event> {
-        if self.ended_at.is_some() {
-            return None;
-        }
-        // The state of a held saga may be outdated. Its deadline may seem to have passed although the lost
-        // cluster has called the pivot in time.
-        if self.is_held {
-            return None;
-        }
         if self.deadline(plan, clock).is_some_and(|deadline| deadline <= clock.now) {
             return Some(Event::compensate(Cause::DeadlineExceeded));
         }
