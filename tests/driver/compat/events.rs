@@ -23,6 +23,7 @@ use quorate::events::{EventId, EventLimits, EventPosition, NewEvent, StoredEvent
 use quorate::raft::Index;
 
 use crate::fixture::{Fixture, NODES, Network, PATIENCE, SMALL_LOG_BYTES, force_snapshot, ok, reply, stop};
+use crate::snapshots::replay_and_restore;
 
 const EVENTS: u64 = 36;
 const GROUP: &str = "mailer";
@@ -117,24 +118,23 @@ fn assert_events(found: Vec<StoredEvent>, positions: impl Iterator<Item = u64>) 
 
 #[test]
 fn streams_continue_with_their_archive_and_event_ids() {
-    assert_streams_continue("8ab20df7/events");
+    replay_and_restore("8ab20df7/events", write, assert_streams_continue);
 }
 
 #[test]
 fn streams_of_0_1_4_continue() {
-    assert_streams_continue("02338dec/events");
+    replay_and_restore("02338dec/events", write, assert_streams_continue);
 }
 
-fn assert_streams_continue(archive: &str) {
-    let (_exclusive, fixture) = Fixture::unpack(archive, write);
-    let node = EventNode::start(open_for_setup(&fixture), fixture.store(NODES[0])).unwrap();
+fn assert_streams_continue(fixture: &Fixture) {
+    let node = EventNode::start(open_for_setup(fixture), fixture.store(NODES[0])).unwrap();
 
     assert_events(ok(node.read_all(EventPosition::START, usize::MAX)), 1..=EVENTS);
     assert_events(ok(node.read_stream("bob", StreamVersion(6), usize::MAX)), (14..=EVENTS).step_by(2));
     assert!(ok(node.service().status()).snapshot > Index(0));
     assert!(!ok(node.service().read_page(2)).is_empty());
 
-    // The store recognises a retry by the ids in the snapshot, and by those in the log.
+    // The store recognises the retry of an event that the snapshot covers, and of one that is only in the log.
     assert!(append(&node, 1) && append(&node, EVENTS));
 
     // These events fill further pages, whose hashes cover the old ones.
@@ -146,17 +146,16 @@ fn assert_streams_continue(archive: &str) {
 
 #[test]
 fn a_queue_delivers_exactly_its_unacknowledged_messages() {
-    assert_queue_continues("8ab20df7/events");
+    replay_and_restore("8ab20df7/events", write, assert_queue_continues);
 }
 
 #[test]
 fn a_queue_of_0_1_4_continues() {
-    assert_queue_continues("02338dec/events");
+    replay_and_restore("02338dec/events", write, assert_queue_continues);
 }
 
-fn assert_queue_continues(archive: &str) {
-    let (_exclusive, fixture) = Fixture::unpack(archive, write);
-    let node = EventNode::start(open_for_setup(&fixture), fixture.store(NODES[0])).unwrap();
+fn assert_queue_continues(fixture: &Fixture) {
+    let node = EventNode::start(open_for_setup(fixture), fixture.store(NODES[0])).unwrap();
     assert_eq!(ok(node.group_status(GROUP)).backlog, 5);
 
     // New deliveries must not time out on a slow machine. The stored ones retain their deadlines.

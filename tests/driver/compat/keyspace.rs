@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::fixture::{
     Fixture, NODES, Network, PATIENCE, SMALL_LOG_BYTES, force_snapshot, ok, stop, wait_until,
 };
+use crate::snapshots::replay_and_restore;
 
 const LONG_TTL: Duration = Duration::from_secs(24 * 3600);
 const SHORT_TTL: Duration = Duration::from_secs(2);
@@ -80,18 +81,17 @@ fn describe_event(event: &KeyEvent) -> String {
 
 #[test]
 fn a_keyspace_continues_with_its_history_leases_and_lock() {
-    assert_keyspace_continues("8ab20df7/keyspace");
+    replay_and_restore("8ab20df7/keyspace", write, assert_keyspace_continues);
 }
 
 #[test]
 fn a_keyspace_of_0_1_4_continues() {
-    assert_keyspace_continues("02338dec/keyspace");
+    replay_and_restore("02338dec/keyspace", write, assert_keyspace_continues);
 }
 
-fn assert_keyspace_continues(archive: &str) {
-    let (_exclusive, fixture) = Fixture::unpack(archive, write);
+fn assert_keyspace_continues(fixture: &Fixture) {
     let Client { long_lease, lock_key } = fixture.client_state();
-    let node = open(&fixture);
+    let node = open(fixture);
 
     // A slow test may never see the key of the short lease. The history proves that the key existed.
     wait_until("the end of the short lease", || ok(node.get("app/short")).is_none());

@@ -10,7 +10,8 @@
 //! | `todo` | a replica of a CRDT | `examples/todo` |
 //!
 //! The archives of `8ab20df7` have work in progress. Each file describes its stores, and contains the program that
-//! wrote them. `fixture.rs` has the rules for these tests.
+//! wrote them. `fixture.rs` has the rules for these tests, and `snapshots.rs` explains why some of them
+//! run twice.
 //!
 //! | archive | content | tested in |
 //! |---|---|---|
@@ -88,6 +89,7 @@ mod sagas;
 mod service;
 #[cfg(feature = "sharding")]
 mod shards;
+mod snapshots;
 mod stores;
 mod transactions;
 

@@ -1,9 +1,9 @@
 //! A replicated service continues from the stores of `8ab20df7`, at level 1, and from those of `0423ce6b`
 //! and `02338dec`, at level 2.
 //!
-//! - `service`: three nodes. Their snapshots have two lines, and the log has two more. A session wrote one line of each
-//!   pair, and has acknowledged neither response. Node 3 lacks the last two lines. `02338dec` also has a backup
-//!   with all four.
+//! - `service`: three nodes. Their snapshots cover two lines, and two more are only in the log. A session
+//!   wrote one line of each pair, and has acknowledged neither response. Node 3 lacks the last two lines.
+//!   `02338dec` also has a backup with all four.
 //! - `service-created`: the redb file that `Setup::create` of `8ab20df7` wrote for a single node. The node never started.
 
 use std::path::Path;
@@ -18,6 +18,7 @@ use crate::fixture::{
     CLUSTER, Fixture, NODES, Network, SMALL_LOG_BYTES, eventually, force_snapshot, ok, reply, stop,
     wait_until,
 };
+use crate::snapshots::replay_and_restore;
 
 const BACKUP: &str = "backup";
 const STORED_LINES: [&str; 4] = ["first", "first of the session", "second", "second of the session"];
@@ -107,17 +108,20 @@ fn write_cluster(fixture: &Fixture) {
 
 #[test]
 fn a_service_continues_with_its_snapshot_log_and_session() {
-    let (_exclusive, fixture) = Fixture::unpack("8ab20df7/service", write_cluster);
     let stored_level = 1;
-    assert_cluster_continues(&fixture, stored_level);
+    replay_and_restore("8ab20df7/service", write_cluster, |fixture| {
+        assert_cluster_continues(fixture, stored_level)
+    });
 }
 
 #[test]
 fn a_service_continues_at_level_2() {
-    let (_exclusive, fixture) = Fixture::unpack("0423ce6b/service", write_cluster);
-    assert!(fixture.client_state::<SessionId>().0 > u32::MAX.into(), "the id of the session has no offset");
     let stored_level = 2;
-    assert_cluster_continues(&fixture, stored_level);
+    replay_and_restore("0423ce6b/service", write_cluster, |fixture| {
+        let session: SessionId = fixture.client_state();
+        assert!(session.0 > u32::MAX.into(), "the id of the session has no offset");
+        assert_cluster_continues(fixture, stored_level);
+    });
 }
 
 fn write_cluster_with_backup(fixture: &Fixture) {
@@ -130,9 +134,10 @@ fn write_cluster_with_backup(fixture: &Fixture) {
 
 #[test]
 fn a_service_of_0_1_4_continues() {
-    let (_exclusive, fixture) = Fixture::unpack("02338dec/service", write_cluster_with_backup);
     let stored_level = 2;
-    assert_cluster_continues(&fixture, stored_level);
+    replay_and_restore("02338dec/service", write_cluster_with_backup, |fixture| {
+        assert_cluster_continues(fixture, stored_level);
+    });
 }
 
 #[test]
@@ -168,7 +173,7 @@ fn assert_cluster_continues(fixture: &Fixture, stored_level: u32) {
     let third = start(fixture, &network, NODES[2]);
     let snapshot = ok(third.status()).snapshot;
     assert!(snapshot > Index(0));
-    wait_until("the restored snapshot", || third.applied() >= snapshot);
+    wait_until("the state at the snapshot", || third.applied() >= snapshot);
     assert_eq!(ok(third.read_local(())), STORED_LINES[..2]);
     assert_eq!(ok(third.status()).level, stored_level);
 
@@ -176,7 +181,7 @@ fn assert_cluster_continues(fixture: &Fixture, stored_level: u32) {
     let second = start(fixture, &network, NODES[1]);
     assert_eq!(ok(third.read(())), STORED_LINES);
 
-    // A retry receives the stored response: the first from the snapshot, and the second from the log.
+    // A retry receives the stored response. The snapshot covers the first, and the second is only in the log.
     assert_eq!(append_once(&third, session, 0, STORED_LINES[1]), 2);
     assert_eq!(append_once(&third, session, 1, STORED_LINES[3]), 4);
     assert_eq!(append_once(&third, session, 2, "new"), 5);

@@ -17,6 +17,7 @@ use quorate::replicated::StateMachine;
 use quorate::sharding::{Key, KeyRange, Keyed, Measure, MovePhase, Partitioning, Table};
 
 use crate::fixture::{CLUSTER, Fixture, NODES, Network, PATIENCE, SMALL_LOG_BYTES, ok, wait_until};
+use crate::snapshots::replay_and_restore;
 
 /// The first counter of the moving shard.
 const MOVING: Name = 192;
@@ -169,32 +170,31 @@ fn begin_move(fixture: &Fixture) -> [Node; 3] {
 
 #[test]
 fn shards_continue_and_their_move_completes() {
-    let (_exclusive, fixture) = Fixture::unpack("8ab20df7/shards", write);
-    let nodes = start(&fixture, |_| {});
-    assert_move_completes(&nodes);
-    assert_counters_continue(&nodes);
-    stop(&nodes);
+    replay_and_restore("8ab20df7/shards", write, |fixture| {
+        let nodes = start(fixture, |_| {});
+        assert_move_completes(&nodes);
+        assert_counters_continue(&nodes);
+        stop(&nodes);
+    });
 }
 
 #[test]
 fn shards_continue_their_move_at_level_2() {
-    assert_move_continues_at_level_2("0423ce6b/shards");
+    replay_and_restore("0423ce6b/shards", write_with_backup, assert_move_continues_at_level_2);
 }
 
 #[test]
 fn shards_of_0_1_4_continue_their_move() {
-    assert_move_continues_at_level_2("02338dec/shards");
+    replay_and_restore("02338dec/shards", write_with_backup, assert_move_continues_at_level_2);
 }
 
-fn assert_move_continues_at_level_2(archive: &str) {
-    let (_exclusive, fixture) = Fixture::unpack(archive, write_with_backup);
-
+fn assert_move_continues_at_level_2(fixture: &Fixture) {
     // Without a majority, the map and the three data groups can only have their level from the store.
     let alone: Node = setup(&Network::new(), CLUSTER, NODES[0]).start(fixture.store(NODES[0])).unwrap();
     wait_until("the stored level", || alone.health().into_iter().map(|(_, it)| it.status.level).eq([2; 4]));
     stop(&[alone]);
 
-    let nodes = start(&fixture, |_| {});
+    let nodes = start(fixture, |_| {});
     assert_move_completes(&nodes);
     assert_eq!(nodes[0].layout().repair_delay(), Some(REPAIR_DELAY));
     assert_counters_continue(&nodes);
