@@ -1,7 +1,10 @@
 //! The connections of clients: the limit of open files, and refusals that reach the client.
 
-use std::io::Write;
+use std::io::{BufRead, ErrorKind, Write};
 use std::sync::Barrier;
+use std::time::Duration;
+
+use example_support::TIMEOUT;
 
 use crate::fixture::*;
 
@@ -27,8 +30,21 @@ fn clients_beyond_the_hard_limit_wait() {
     let servers = upstream(&[&Backend::echo().address]);
     let gateway = Gateway::start_after("ulimit -n 140", &[PATIENT, &servers, &route("/", "")]);
     assert!(gateway.processes.log("gateway").contains("max_connections is lowered to 6"));
-    for mut client in [(); 135].map(|()| gateway.open("")) {
-        write(&mut client, GET);
+    let mut served = Vec::from([GET; 135].map(|request| gateway.open(request)));
+    let mut waiting = served.split_off(6);
+    for client in &mut served {
+        assert_eq!(response(client).status(), 200);
+    }
+
+    // A slow machine cannot fail this check, because it can only delay a response that must not arrive.
+    let seventh = &mut waiting[0];
+    seventh.get_ref().set_read_timeout(Some(Duration::from_secs(1))).unwrap();
+    assert_eq!(seventh.fill_buf().map(<[u8]>::len).map_err(|error| error.kind()), Err(ErrorKind::WouldBlock));
+    seventh.get_ref().set_read_timeout(Some(TIMEOUT)).unwrap();
+
+    // Each client that closes its connection lets the gateway accept the next one.
+    drop(served.pop());
+    for mut client in waiting {
         assert_eq!(response(&mut client).status(), 200);
     }
 }
