@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 /// The most packages of the checker without its command line. A user's test adds `quorate`.
-const PACKAGES_MAX: usize = 54;
+const PACKAGES_MAX: usize = 55;
 
 /// The name and the version of each package that the checker builds with these options.
 fn packages(options: &[&str]) -> BTreeSet<(String, String)> {
