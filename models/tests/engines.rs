@@ -9,6 +9,7 @@ use quorate_check::stateright::{Checker, Model};
 use quorate_check::world::{Limits, Rules};
 
 use crate::claim::{Bug, Claims};
+use crate::liveness::{ANSWERED, FAIR, STUCK};
 
 fn setup(bug: Bug) -> (Claims, Limits) {
     (
@@ -150,12 +151,15 @@ fn a_limit_leaves_every_engine_undecided() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
-fn stateright_skips_liveness_with_a_notice() {
-    let both = || protocol(world(Bug::None)).liveness("settles", "crashes", |_| setup(Bug::None));
-    let (status, output) = command(both(), "check --engine stateright");
-    assert!(status == HOLDS && output.contains("Skipping 1 world"), "{output}");
-    let (status, output) = command(both(), "check --engine stateright --world settles");
+fn stateright_leaves_liveness_to_the_built_in_search() {
+    let both = |call| {
+        protocol(world(Bug::None)).liveness("settles", "crashes", move |_| (call, Limits::faults(2, 1, 1)))
+    };
+    let (status, output) = command(both(FAIR), "check --engine stateright");
+    assert!(status == HOLDS && output.contains("The built-in searches explore 1 other world"), "{output}");
+    let (status, output) = command(both(STUCK[0]), "check --engine stateright");
+    assert!(status == VIOLATED && output.contains(&format!("claim/settles: {ANSWERED}")), "{output}");
+    let (status, output) = command(both(FAIR), "check --engine stateright --world settles");
     assert!(status == UNDECIDED && output.contains("not a safety world"), "{output}");
 }
 

@@ -14,24 +14,24 @@ use quorate_check::trace::{Cycle, RecordedTraceOf, Replayer, Trace, TraceErrorKi
 use quorate_check::world::{Action, ActionOf, CrashPoint, Limits, Rules, World};
 use serde::{Deserialize, Serialize};
 
-const ANSWERED: &str = "a caller that asks is answered";
+pub(crate) const ANSWERED: &str = "a caller that asks is answered";
 const CALLER: NodeId = NodeId(0);
 const CALLEE: NodeId = NodeId(1);
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Permute)]
-enum Message {
+pub(crate) enum Message {
     Question,
     Answer,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-enum Timer {
+pub(crate) enum Timer {
     Retry,
 }
 
 /// One of two nodes. The first sends a question, the second answers it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Permute)]
-struct Node {
+pub(crate) struct Node {
     asks: bool,
     /// Whether it repeats the question until it is answered.
     retries: bool,
@@ -67,7 +67,7 @@ impl Machine for Node {
 
 /// Caller and callee, with the assumed fairness.
 #[derive(Clone, Copy, Debug)]
-struct Call {
+pub(crate) struct Call {
     retries: bool,
     timers: Fairness,
     deliveries: Fairness,
@@ -75,7 +75,7 @@ struct Call {
     vacuous: bool,
 }
 
-const FAIR: Call =
+pub(crate) const FAIR: Call =
     Call { retries: true, timers: Fairness::Weak, deliveries: Fairness::Strong, vacuous: false };
 
 impl Spec for Call {
@@ -140,7 +140,7 @@ fn replays(call: Call) -> Rules<Call> {
 }
 
 /// Specifications that violate the claim: they deadlock, or run in a cycle without an answer.
-const STUCK: [Call; 3] = [
+pub(crate) const STUCK: [Call; 3] = [
     Call { retries: false, ..FAIR },
     Call { timers: Fairness::Unfair, ..FAIR },
     Call { deliveries: Fairness::Weak, ..FAIR },

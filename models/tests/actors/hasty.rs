@@ -1,6 +1,6 @@
 //! A mutant of any machine: it sends before its sync.
 
-use quorate::machine::{Origin, Recorder};
+use quorate::machine::{EffectOf, InnerContext, Origin};
 use quorate_check::prelude::*;
 
 /// Runs `machine` unchanged, unless it `is_hasty`. Then no message waits for the records before it.
@@ -24,14 +24,13 @@ impl<M: Machine> Machine for MaybeHasty<M> {
     }
 
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
-        let mut recorder = Recorder::<M>::new(cx.now(), &[]);
-        self.machine.step(input, &mut recorder);
-        assert!(recorder.choice_bounds.is_empty(), "the machine makes a choice");
-        for effect in recorder.effects {
-            match effect {
-                Effect::Send { to, message, .. } if self.is_hasty => cx.send_immediate(to, message),
-                effect => cx.emit(effect),
+        let emit = |effect: EffectOf<M>, cx: &mut _| match effect {
+            Effect::Send { to, message, .. } if self.is_hasty => {
+                Context::<Self>::send_immediate(cx, to, message);
             }
-        }
+            effect => Context::<Self>::emit(cx, effect),
+        };
+        self.machine
+            .step(input, &mut InnerContext::<Self, _, _, _>::new(cx, emit).with_encoding(|message| message));
     }
 }
