@@ -105,7 +105,7 @@ fn payments(world: &World<RaftSpec<Bank>>, applied: u64) -> impl Iterator<Item =
     (0..applied).zip(&world.history().committed).filter_map(|(_, chosen)| chosen.entry.command().copied())
 }
 
-/// The bank on Raft in three worlds, and a command line over them.
+/// The bank on Raft in four worlds, and a command line over them.
 pub(crate) fn registry(bug: Bug) -> Registry {
     // Three nodes. The initial state has a leader, which has just received the first payment. At quick bounds, it does not
     // repeat lost messages.
@@ -126,10 +126,20 @@ pub(crate) fn registry(bug: Bug) -> Registry {
         spec.has_probes = level != Level::Quick;
         (spec, limits(2, crashes, 2))
     };
+    // `RaftSpec` also claims that a leader's entries are eventually committed, replicated and applied. Only a
+    // liveness world can judge those claims, and `check` fails if no world does. This one has a follower,
+    // because a single node makes no claim about replication.
+    let settles = move |level| {
+        let mut spec = RaftSpec::with_application(2, 1, Bank(bug));
+        spec.starts_with_leader = true;
+        let crashes = if level == Level::Quick { 0 } else { 1 };
+        (spec, limits(2, crashes, 2))
+    };
     let bank = Protocol::new("bank", "Ongaro, Consensus: Bridging Theory and Practice, 2014, 6.3")
         .world("alone", "one node, its disk and its crashes", alone)
         .world("pair", "two nodes, of which either crashes", pair)
-        .world("led", "payments asked again, under changing leaders", led);
+        .world("led", "payments asked again, under changing leaders", led)
+        .liveness("settles", "progress despite lost messages", settles);
     Registry::new("cargo run -p quorate-models --example bank --", vec![bank])
 }
 

@@ -20,7 +20,7 @@ use quorate_check::cli::{self, Registry};
 use quorate_check::liveness::LeadsTo;
 use quorate_check::node::ImageOf;
 use quorate_check::simulate::{Rng, Simulated};
-use quorate_check::spec::{Property, Spec};
+use quorate_check::spec::{Property, Spec, Waiver};
 use quorate_check::world::{Action, ActionOf, Limits, World};
 use serde::{Deserialize, Serialize};
 
@@ -114,6 +114,13 @@ impl Spec for Ring {
 
     fn exceeded_bound(&self, station: &Station) -> Option<&'static str> {
         (station.passed > self.rounds).then_some("rounds")
+    }
+
+    /// The bound on rounds stops a timer that fairness would let expire, which could make a false `LeadsTo`
+    /// hold. Ours is only about the first round, and that round is complete before any station reaches the
+    /// bound.
+    fn waivers(&self) -> &[Waiver] {
+        &[Waiver::BoundedFairness]
     }
 
     fn bounds(&self) -> Bounds {
