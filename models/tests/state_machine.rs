@@ -227,6 +227,13 @@ fn simulated<const BUG: usize>(seeds: u64, events: u64) -> Option<&'static str> 
     (0..seeds).find_map(|seed| run(seed).failure).map(|failure| failure.property)
 }
 
+/// The run heals only once the clients have placed all their orders, so even a short one sends calls and
+/// replies over the simulated network.
+#[test]
+fn a_short_simulation_on_raft_holds_and_heals() {
+    assert_eq!(simulated::<0>(1, 200), None);
+}
+
 #[test]
 #[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn the_same_model_runs_on_raft() {

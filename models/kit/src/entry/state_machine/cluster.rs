@@ -15,6 +15,7 @@ use super::spec::Node;
 use super::system::Move;
 use super::typed::{Definition, Stage, Stimulus, Turn};
 use crate::hash::fingerprint;
+use crate::network::transmitted;
 
 pub(super) const REPLICAS: u64 = 3;
 pub(super) const CLIENTS: NodeId = NodeId(REPLICAS);
@@ -80,6 +81,9 @@ fn translate(definition: &Definition, effect: EffectOf<Replica<Hosted>>) -> Opti
     Some(match effect {
         Effect::Persist(record) => Effect::Persist(record),
         Effect::Send { to, message, release } => {
+            // The world encodes no message of this spec (see `ModelSpec::waivers`), so we do it here.
+            let message =
+                transmitted(&message).unwrap_or_else(|error| panic!("cannot transmit {message:?}: {error}"));
             Effect::Send { to, message: Message::Replica(message), release }
         }
         Effect::SetTimer { timer, after } => Effect::SetTimer { timer: Timer::Replica(timer), after },

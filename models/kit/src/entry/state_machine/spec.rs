@@ -217,8 +217,12 @@ impl Spec for ModelSpec {
     }
 
     /// Waives the generic determinism check, because `determinism.rs` does its own.
+    ///
+    /// Also waives the generic encoding of messages. A `Message::Call` holds an `Erased` value, which decodes
+    /// to its `Debug` text only, so the receiver could not downcast it. Instead, `cluster.rs` itself encodes
+    /// the commands, the responses and the messages between replicas.
     fn waivers(&self) -> &[Waiver] {
-        &[Waiver::Repetition]
+        &[Waiver::Repetition, Waiver::Encoding]
     }
 
     /// The replicas start with disks on which they have already registered with each other, so the simulation
