@@ -111,6 +111,19 @@ fn a_participant_reports_damage_whose_notice_a_crash_lost() {
 }
 
 #[test]
+fn a_wrong_heuristic_decision_is_still_marked_when_a_restart_repeats_it() {
+    let mut bench = in_doubt();
+    bench.application(n(2)).carries_out = false;
+    bench.ask(n(2), resolve(Outcome::Abort));
+    bench.resend();
+    bench.deliver_all();
+    assert_eq!(damage(&bench).len(), 1);
+    bench.take_notices(n(2));
+    bench.restart(n(2));
+    bench.expect_notice(n(2), |it| matches!(it, Right(Notice::Abort { heuristic: true, .. })));
+}
+
+#[test]
 fn a_coordinator_reports_damage_before_the_end_is_durable() {
     let mut bench = in_doubt();
     bench.ask(n(2), resolve(Outcome::Abort));

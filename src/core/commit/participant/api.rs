@@ -115,7 +115,7 @@ pub enum Notice<W> {
         position: u64,
         /// This participant's work.
         work: W,
-        /// Whether this is an operator's decision, and the outcome is unknown.
+        /// Whether this is an operator's decision, and the outcome is unknown or contradicts it.
         heuristic: bool,
     },
     /// Abort: undo the work and release everything, whether it is prepared, prepared in part, or was never
@@ -126,7 +126,7 @@ pub enum Notice<W> {
         tx: TxId,
         /// Ascends from one instruction to the next, also across restarts.
         position: u64,
-        /// Whether this is an operator's decision, and the outcome is unknown.
+        /// Whether this is an operator's decision, and the outcome is unknown or contradicts it.
         heuristic: bool,
     },
     /// The outcome is not known yet: stay prepared.

@@ -187,7 +187,11 @@ impl<W: Payload> Participant<W> {
             Lookup::Found(State::Decided { outcome, heuristic_outcome, done, position, work }) => {
                 let done = *done || (heuristic_outcome.is_some() && *position <= self.applied);
                 let damage = heuristic_outcome.map(|took| (took, *outcome));
-                (heuristic_outcome.unwrap_or(*outcome), *position, work.as_ref(), false, done, damage)
+                // With damage, the instruction is the operator's decision. A crash may have lost the first
+                // notice of it, so this one must be marked too. Otherwise the application would take it for
+                // the outcome of the transaction.
+                let heuristic = heuristic_outcome.is_some();
+                (heuristic_outcome.unwrap_or(*outcome), *position, work.as_ref(), heuristic, done, damage)
             }
             Lookup::Found(State::Prepared { request, heuristic: Some(heuristic), .. }) => {
                 (heuristic.outcome, heuristic.position, Some(&request.work), true, false, None)

@@ -125,7 +125,7 @@ pub enum Notice<W> {
         tx: TxId,
         /// Increases from one instructed transaction to the next, also across restarts.
         position: u64,
-        /// True if the reservation expired or an operator released it, and this node knows of no decision.
+        /// True if the reservation expired or an operator released it, and this node knows of no decision to cancel.
         heuristic: bool,
     },
     /// The transaction is not decided yet: keep the reservation.
