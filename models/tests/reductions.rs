@@ -516,11 +516,24 @@ fn atomic_flushes_preserve_the_results_of_two_phase_commit() {
             (CommitSpec { resolutions: 1, ..one() }, faults(2, 0, 2)),
             (CommitSpec { positions: true, resolutions: 1, ..one() }, faults(2, 0, 1)),
             (twice(), faults(2, 0, 1)),
-            (CommitSpec { overlaps: true, votes: vec![Vote::Yes], ..twice() }, faults(1, 0, 1)),
         ] {
             let (whole, reduced, _) = check_atomic_flushes(&spec, limits, at_rest);
             assert!(reduced < whole);
         }
+        // The second prepare can arrive while the participant waits for an fsync. With the reduction, it must
+        // have been sent before, and is then in flight together with the participant's answer.
+        let overlapping = CommitSpec { overlaps: true, votes: vec![Vote::Yes], ..twice() };
+        let rules = |in_flight| Rules::new(overlapping.clone(), faults(in_flight, 0, 1)).without_symmetry();
+        let reached = |rules: Rules<CommitSpec>| {
+            let mut all = BTreeSet::new();
+            reach(&rules, |world| {
+                assert_eq!(Vec::from_iter(rules.violated(world)), [""; 0]);
+                all.extend(at_rest(world));
+            });
+            all
+        };
+        let whole = reached(rules(1).with_early_losses().without_atomic_flushes());
+        assert!(reached(rules(1)).is_subset(&whole) && whole.is_subset(&reached(rules(2))));
     }
 }
 

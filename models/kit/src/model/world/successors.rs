@@ -38,6 +38,13 @@
 //!   ([`Spec::sends_before_persist`](crate::spec::Spec::sends_before_persist)), and
 //!   requests are always tried. For the same reason, the fsync pauses at a record that releases an input to the
 //!   node's own inbox.
+//! - The node may also take steps that send nothing as long as it holds back a notice. The application may make
+//!   a request after such a step but before that notice, and a crash may keep the record of the step but lose
+//!   the notice. The fsync pauses at each record that releases a notice, because the application may answer it
+//!   before it receives the next one.
+//!
+//! A silent node receives only messages that were sent before it became silent. So an order of events may need
+//! more messages in flight than it does without this reduction, and the limit on those then withholds it.
 //!
 //! This needs more than invisible faults: neither properties nor requests may compare the state of one node
 //! with actions of others
@@ -62,6 +69,7 @@
 use std::sync::Arc;
 
 use quorate::id::NodeId;
+use quorate::ledger::{Output, PendingEffect};
 use smallvec::SmallVec;
 
 use super::apply::AppliedAction;
@@ -178,7 +186,12 @@ impl<S: Spec> Rules<S> {
         if self.flushes_atomically() {
             acted.world.silent_node = action.node().filter(|_| is_silent::<S>(world, &acted, &action));
             let goes_on = world.silent_node.is_some() && acted.world.silent_node.is_some();
-            if goes_on && !self.spec.sends_before_persist() && !has_lasting_effect::<S>(&action) {
+            let may_matter = || {
+                self.spec.sends_before_persist()
+                    || has_lasting_effect::<S>(&action)
+                    || world.silent_node.is_some_and(|id| held_notices(world, id) > 0)
+            };
+            if goes_on && !may_matter() {
                 return;
             }
         }
@@ -221,7 +234,10 @@ impl<S: Spec> Rules<S> {
         let waits = |world: &World<S>| {
             world.violated_property.is_none() && world.node(id).is_some_and(|node| node.ledger.has_pending())
         };
-        while waits(&next) && (inputs(&next) == inputs(world) || !self.spec.sends_before_persist()) {
+        while waits(&next)
+            && held_notices(&next, id) == held_notices(world, id)
+            && (inputs(&next) == inputs(world) || !self.spec.sends_before_persist())
+        {
             next = self.apply_unbounded(&next, &action).ok()?.world;
             times += 1;
         }
@@ -239,6 +255,12 @@ fn is_silent<S: Spec>(before: &World<S>, acted: &AppliedAction<S>, action: &Acti
     // crash starts afresh, because it empties the ledger.
     let is_first = before.silent_node == Some(id) || !waits(before) || matches!(action, Action::Crash(..));
     is_first && waits(&acted.world) && !acted.sends_in_last_phase()
+}
+
+/// The number of notices that wait for an fsync at node `id`.
+fn held_notices<S: Spec>(world: &World<S>, id: NodeId) -> usize {
+    let pending = world.node(id).into_iter().flat_map(|node| node.ledger.pending());
+    pending.filter(|effect| matches!(effect, PendingEffect::Output(Output::Notify(_)))).count()
 }
 
 /// Whether `action` leaves a trace even if the node sends nothing and later crashes: a request is counted, a
