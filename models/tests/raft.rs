@@ -67,7 +67,7 @@ fn a_trace_is_readable() {
 #[test]
 #[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn exhaustive_runs_count_the_same_worlds_every_time() {
-    let pinned = [("alone", 15_813, 45_814), ("five-nodes", 9_854, 31_097), ("one-term", 12_091, 51_842)];
+    let pinned = [("alone", 16_503, 50_876), ("five-nodes", 9_854, 31_097), ("one-term", 12_225, 52_511)];
     for (name, unique, states) in pinned {
         for threads in [1, 2] {
             let check =

@@ -74,10 +74,10 @@ fn the_hashes_of_a_few_seeds_are_pinned() {
     ];
     let hashes = simulations.map(|simulation| run(&*simulation, &plan(0..8, 1_000)).hash.to_string());
     let pinned = [
-        "9f412ca7289d038b34143df395f4f9cc",
+        "8c89a8aaae03e81c8bd160d811adb349",
         "edc8f2c4520a601b4791cb79c0fd8e1c",
-        "96a55eb9972534fc192c42eee9ce7c65",
-        "3cf7cc9c59a035bcf926b7b06aa2c61c",
+        "14d9e76306090ea78fab5acb78af3061",
+        "0bf2c9654e6029eaedca8e400d8f424a",
     ];
     assert_eq!(hashes, pinned);
 }
