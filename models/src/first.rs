@@ -26,8 +26,19 @@ use resilience::breaker::{self, worlds::uncrashed};
 
 fn main() {
     println!("Stateright explores every state of these worlds, which run the shipped machines.\n");
-    let worlds = protocols().into_iter().flat_map(|protocol| protocol.checks);
-    let reports: Vec<Report> = worlds.map(|world| explore(&*world)).collect();
+    let checks = protocols().into_iter().flat_map(|protocol| protocol.checks);
+    let worlds: Vec<_> =
+        checks.map(|it| it.on_stateright().expect("stateright can explore every safety world")).collect();
+    let options = RunOptions::default();
+    // Stateright keeps only about one core busy in a world this small, so the worlds run side by side.
+    let reports: Vec<Report> = std::thread::scope(|scope| {
+        let searches: Vec<_> = worlds
+            .iter()
+            .map(|world| scope.spawn(|| world.run(Level::Quick, &options, &Progress::default())))
+            .collect();
+        let reports = searches.into_iter().map(|search| search.join().expect("no search panics"));
+        worlds.iter().zip(reports).map(|(world, report)| announce(&**world, report, &options)).collect()
+    });
     let states: u64 = reports.iter().map(|report| report.unique).sum();
     println!(
         "\nNo safety property is violated in {states} states, and each search was complete within its bounds."
@@ -60,23 +71,20 @@ fn protocols() -> [Protocol; 5] {
     ]
 }
 
-/// Explores `world` with stateright, and prints its line.
+/// Prints the line of `world`.
 ///
 /// # Panics
 /// Unless the search is complete and every property holds. For a violation, the message has a shortest trace.
-fn explore(world: &dyn Check) -> Report {
-    let world = world.on_stateright().expect("stateright can explore every safety world");
-    let options = RunOptions::default();
-    let report = world.run(Level::Quick, &options, &Progress::default());
-    let Report { protocol, name, unique, seconds, .. } = report;
+fn announce(world: &dyn Check, report: Report, options: &RunOptions) -> Report {
+    let Report { protocol, name, unique, .. } = report;
     let verdict = if report.holds_as_far_as_judged() { "holds" } else { "FAILS" };
-    println!("{protocol:<8} {name:<11} {verdict} {unique:>6} states {seconds:>5.1} s   {}", world.varies());
+    println!("{protocol:<8} {name:<11} {verdict} {unique:>6} states   {}", world.varies());
     let bounds = report.bounds.iter().filter_map(|(name, most)| Some(format!("{name}={}", (*most)?)));
     println!("{:<20} {}", "", Vec::from_iter(bounds).join(" "));
     // Premises are not judged here, because it suffices that some world of `cargo verify` meets each.
     // After a success, this call would list each liveness claim as not judged. `main` says that once for all.
     if !report.holds_as_far_as_judged() {
-        world.assert_report_holds(&report, &options);
+        world.assert_report_holds(&report, options);
     }
     report
 }
