@@ -110,7 +110,7 @@ fn write_cluster(fixture: &Fixture) {
 fn a_service_continues_with_its_snapshot_log_and_session() {
     let stored_level = 1;
     replay_and_restore("8ab20df7/service", write_cluster, |fixture| {
-        assert_cluster_continues(fixture, stored_level)
+        assert_cluster_continues(fixture, stored_level);
     });
 }
 
