@@ -234,9 +234,10 @@ impl Engine {
             || self.families.children(id).any(|(_, child)| self.is_open(child))
     }
 
-    /// The position of a call of `step` in its lane. The first call of a child's step is as old as its family.
-    /// Later ones are not, or old children that poll or fail would keep new ones from ever being called. The
-    /// deadlines of a child's ancestors apply to all its calls.
+    /// Decides where a call of `step` waits in its queue. Under overload, accepted parents should finish
+    /// before new ones begin, so the first call of a child's step is ranked by the age of its topmost
+    /// ancestor. Retries and polls go to the back, because old children that keep repeating a call would
+    /// otherwise starve the new ones. The deadlines of a child's ancestors apply to all its calls.
     pub(super) fn priority(&self, id: SagaId, step: StepId) -> Priority {
         let root = self.families.ancestors(id).last();
         let deadlines = self.families.ancestors(id).chain([id]).filter_map(|id| {
