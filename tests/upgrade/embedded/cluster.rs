@@ -78,6 +78,8 @@ pub struct Cluster {
     /// The packets of the next tick with their senders, by receiver.
     in_flight: BTreeMap<u64, Packets>,
     world: World,
+    /// The node that has submitted each value.
+    submitters: BTreeMap<u64, u64>,
     random: u64,
 }
 
@@ -88,6 +90,7 @@ impl Cluster {
             nodes: BTreeMap::new(),
             in_flight: BTreeMap::new(),
             world: World::default(),
+            submitters: BTreeMap::new(),
             random: 0,
         };
         NODES.into_iter().for_each(|me| cluster.start(me, Release::Old, None));
@@ -104,16 +107,27 @@ impl Cluster {
             self.load(1);
             self.start(me, release, Some(disk));
             self.load(2);
-            let before = self.world.history.done().count();
+            self.submitters.clear();
             // While the cluster is mixed, each release gets to lead the other.
             for to in [me, if me == 3 { 1 } else { 3 }] {
                 self.hand_over(to);
             }
             self.idle(10);
-            let acknowledged = self.world.history.done().count() - before;
-            assert!(acknowledged >= 30, "only {acknowledged} values were acknowledged");
+            self.check_progress();
             self.check();
         }
+    }
+
+    /// A majority of one release makes progress by itself, so the total would not show that the other release
+    /// is cut off. Each node that takes requests must have succeeded.
+    fn check_progress(&self) {
+        let mut acknowledged: BTreeMap<u64, u32> = self.submitters.values().map(|node| (*node, 0)).collect();
+        for node in self.world.history.done().filter_map(|value| self.submitters.get(&value)) {
+            *acknowledged.entry(*node).or_default() += 1;
+        }
+        let is_enough =
+            acknowledged.values().all(|count| *count >= 10) && acknowledged.values().sum::<u32>() >= 30;
+        assert!(is_enough, "too few values were acknowledged, by node: {acknowledged:?}");
     }
 
     pub fn levels(&self) -> Vec<u32> {
@@ -154,7 +168,9 @@ impl Cluster {
         for tick in 0..seconds * TICKS_PER_SECOND {
             for (me, node) in &mut self.nodes {
                 if (tick + me).is_multiple_of(TICKS_PER_VALUE) {
+                    let next = self.world.history.last() + 1;
                     node.act(Act::Submit, &mut self.world);
+                    self.submitters.extend((next..=self.world.history.last()).map(|value| (value, *me)));
                 }
             }
             self.tick();
