@@ -105,8 +105,8 @@
 //!
 //! - It omits virtual tables, and does not search the files for corruption. So a corrupt value shows only once a
 //!   command changes its row, or copies it into another.
-//! - It can miss a row that `REPLACE` removes if the unique index depends on the rowid that SQLite is about to
-//!   assign, or has a `NOT NULL` column whose default is an unquoted word.
+//! - A command with `REPLACE` reads the whole table if a unique index computes something from a value that SQLite
+//!   has yet to fill in: an automatic rowid, or the default that replaces a null.
 //! - Below level 3 of the cluster, it covers only 64 rows of each command, and neither `WITHOUT ROWID` tables
 //!   nor migrations.
 //!

@@ -3,8 +3,9 @@
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, params_from_iter};
 
+use super::conflicts::Conflicts;
 use super::failures::{Failures, MAY_FAIL_FUNCTION, raise_witness};
-use super::{Hash, conflicts, quoted};
+use super::{Hash, quoted};
 use crate::foreign_keys::pragma_rows;
 
 /// Our triggers call this function with the index of their table, and then the key of a changed row.
@@ -15,8 +16,9 @@ pub(super) const MAY_REPLACE_FUNCTION: &str = "quorate_may_replace";
 const ROWID_NAMES: [&str; 3] = ["_rowid_", "rowid", "oid"];
 /// SQLite limits the arguments of a function, and the depth of an expression. This is far below both limits.
 const MAX_KEY_COLUMNS: usize = 100;
-/// The value of `hidden` in `PRAGMA table_xinfo` for a generated column that is not stored.
+/// The values of `hidden` in `PRAGMA table_xinfo` for the two kinds of generated columns.
 const VIRTUAL_COLUMN: u32 = 2;
+const STORED_COLUMN: u32 = 3;
 
 pub(super) struct Table {
     name: String,
@@ -33,7 +35,8 @@ pub(super) struct Column {
     pub(super) name: String,
     /// The SQL of the default of a `NOT NULL` column, which `REPLACE` stores instead of a null.
     pub(super) replacement_for_null: Option<String>,
-    is_in_primary_key: bool,
+    pub(super) is_in_primary_key: bool,
+    pub(super) is_generated: bool,
     is_virtual: bool,
 }
 
@@ -44,6 +47,7 @@ impl Table {
                 name: row.get("name")?,
                 replacement_for_null: if row.get("notnull")? { row.get("dflt_value")? } else { None },
                 is_in_primary_key: row.get("pk")?,
+                is_generated: matches!(row.get("hidden")?, VIRTUAL_COLUMN | STORED_COLUMN),
                 is_virtual: row.get::<_, u32>("hidden")? == VIRTUAL_COLUMN,
             })
         })?;
@@ -130,9 +134,12 @@ impl Table {
             let names: Vec<_> = primary_key.take(1).chain(ROWID_NAMES).map(quoted).collect();
             create("moved", &format!("AFTER UPDATE OF {}", names.join(", ")), "", &[note("old.")])?;
         }
-        let lookups = conflicts::lookups(connection, &self.name, &self.columns, self.has_rowid)?;
+        let conflicts = Conflicts::read(connection, &self.name, &self.columns, self.has_rowid)?;
         // The key is unqualified, because for a table called `new`, `new.rowid` would mean the trigger's row.
-        let body: Vec<_> = lookups.iter().map(|lookup| format!("{} {lookup}", note(""))).collect();
+        let rows = conflicts.lookups.iter().map(|lookup| format!("{} {lookup}", note("")));
+        let whole =
+            conflicts.blind_spots.iter().map(|it| format!("SELECT {NOTE_FUNCTION}({index}) WHERE {it}"));
+        let body: Vec<_> = rows.chain(whole).collect();
         if !body.is_empty() {
             let condition = format!("WHEN {MAY_REPLACE_FUNCTION}()");
             create("inserting", "BEFORE INSERT", &condition, &body)?;
@@ -141,10 +148,10 @@ impl Table {
         Ok(())
     }
 
-    /// The hash of the row with this `key`, or of its absence.
+    /// The hash of the row with this `key`, or of its absence. An empty key stands for the whole table.
     pub(super) fn hash_row(&self, connection: &Connection, key: &[ValueRef<'_>]) -> rusqlite::Result<u64> {
         let mut hash = self.seed();
-        if !self.has_usable_key() {
+        if key.is_empty() {
             hash.add(&self.hash_all_rows(connection)?.to_le_bytes());
             return Ok(hash.0);
         }

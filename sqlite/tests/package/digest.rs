@@ -167,6 +167,9 @@ fn a_row_that_replace_removes_counts() {
         ("v UNIQUE", String::new(), "'a'"),
         ("v TEXT UNIQUE", "UPDATE new SET v = 7 WHERE k = 1".into(), "7"),
         ("v NOT NULL DEFAULT 'a' UNIQUE", String::new(), "NULL"),
+        ("v NOT NULL DEFAULT a UNIQUE", String::new(), "NULL"),
+        ("v NOT NULL DEFAULT 'A'", index("(lower(\"V\"))"), "NULL"),
+        ("v NOT NULL DEFAULT 'A', upper AS (upper(v)) STORED UNIQUE", String::new(), "NULL"),
         ("v, upper AS (upper(v)) UNIQUE", String::new(), "'A'"),
         ("v, w DEFAULT 0", index("(w DESC, v COLLATE NOCASE)"), "'A'"),
         ("v", index("(v) WHERE new.v != ')' -- a comment"), "'a'"),
@@ -188,6 +191,44 @@ fn a_row_that_replace_removes_counts() {
                 assert!(!reveals(&schema, "", &query(&text)), "{schema}: {text}");
             }
         }
+    }
+}
+
+/// The new row gets the rowid 4, and then conflicts with row 1.
+#[test]
+fn a_row_that_conflicts_by_an_automatic_rowid_counts() {
+    for (columns, index) in [
+        ("", "(k % 3, v)"),
+        (", slot AS (k % 3)", "(slot, v)"),
+        (", next AS ([K] + 1), slot AS (next % 3)", "(slot || v)"),
+        ("", "(lower(v)) WHERE k > 0"),
+    ] {
+        let schema = format!(
+            "CREATE TABLE t (k INTEGER PRIMARY KEY, v {columns}); CREATE UNIQUE INDEX i ON t {index};
+             INSERT INTO t (k, v) VALUES (1, 'a'), (3, 'b')"
+        );
+        let replace = query("REPLACE INTO t (v) VALUES ('a')");
+        assert!(reveals(&schema, "UPDATE t SET v = 'x' WHERE k = 1", &replace), "{schema}");
+        assert!(!reveals(&schema, "", &replace), "{schema}");
+    }
+}
+
+/// A corrupt row that the command does not change shows whether the whole table was read.
+#[test]
+fn an_ordinary_replace_does_not_read_the_whole_table() {
+    for (columns, index, value) in [
+        ("v", "(k, v)", "'a'"),
+        ("v, kind", "(lower(v)) WHERE kind IS NULL", "'a'"),
+        ("v, upper AS (upper(v))", "(upper)", "'a'"),
+        ("v NOT NULL DEFAULT 'a'", "(v)", "NULL"),
+        ("v NOT NULL DEFAULT a", "(lower(v))", "'a'"),
+    ] {
+        let schema = format!(
+            "CREATE TABLE t (k INTEGER PRIMARY KEY, {columns}); CREATE UNIQUE INDEX i ON t {index};
+             INSERT INTO t (k, v) VALUES (1, 'a'), (2, 'b')"
+        );
+        let replace = query(&format!("REPLACE INTO t (v) VALUES ({value})"));
+        assert!(!reveals(&schema, "UPDATE t SET v = 'x' WHERE k = 2", &replace), "{schema}");
     }
 }
 
