@@ -267,12 +267,13 @@ fn a_stopped_node_closes_its_port() {
     let client = connect::<Tally<u8>>(&port);
     assert_eq!(client.write(0).wait(), Ok(1));
     service.shutdown();
-    service.join().unwrap();
     // A timeout does not count, because a listener that is still open causes one once its backlog is full.
     eventually("the port refuses connections", || {
         TcpStream::connect_timeout(&port.address(), Duration::from_secs(10))
             .is_err_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
     });
+    // This comes second, because it would wait for ever for a port that stays open.
+    service.join().unwrap();
     let result = client.with_timeout(Duration::from_millis(100)).read(0).wait();
     assert_eq!(result, Err(Error::NotApplied(Cause::Unreachable)));
 }
