@@ -105,8 +105,10 @@
 //!
 //! - It omits virtual tables, and does not search the files for corruption. So a corrupt value shows only once a
 //!   command changes its row, or copies it into another.
-//! - A command with `REPLACE` reads the whole table if a unique index computes something from a value that SQLite
-//!   has yet to fill in: an automatic rowid, or the default that replaces a null.
+//! - It uses temporary triggers, so SQLite may update or delete the rows of a statement in another order than without them.
+//! - A schema with triggers of its own, or with a cycle of foreign keys that have actions, also gets `BEFORE` triggers.
+//!   These make SQLite compute generated columns and check strict types earlier. In such a schema, the digest covers
+//!   a row that `REPLACE` removes only if the conflict is between plain columns, and not in an expression.
 //! - Below level 3 of the cluster, it covers only 64 rows of each command, and neither `WITHOUT ROWID` tables
 //!   nor migrations.
 //!

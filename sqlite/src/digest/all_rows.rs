@@ -17,7 +17,7 @@ use rusqlite::Connection;
 use rusqlite::functions::FunctionFlags;
 use rusqlite::types::{Null, ValueRef};
 
-use super::conflicts::may_replace;
+use super::conflicts::{allows_recursion, may_replace};
 use super::failures::{Failures, MAY_FAIL_FUNCTION, RAISE_FUNCTION, may_fail, read_witness};
 use super::keys::Keys;
 use super::table::{MAY_REPLACE_FUNCTION, NOTE_FUNCTION, Table};
@@ -84,10 +84,13 @@ impl AllRows {
                 || (self.has_predecessor && name.eq_ignore_ascii_case("stamp"))
         };
         let failures = Failures::read(connection)?;
+        let names = table_names(connection)?;
+        let is_recursive = allows_recursion(connection, &names, failures.has_triggers)?;
+        connection.pragma_update(None, "recursive_triggers", is_recursive)?;
         let mut tables = Vec::new();
-        for name in table_names(connection)?.into_iter().filter(|name| !is_internal(name)) {
+        for name in names.into_iter().filter(|name| !is_internal(name)) {
             let table = Table::read(connection, name)?;
-            table.create_triggers(connection, tables.len(), &failures)?;
+            table.create_triggers(connection, tables.len(), &failures, is_recursive)?;
             tables.push(table);
         }
         let query = "SELECT sql FROM sqlite_schema WHERE type IN ('table', 'trigger')";
@@ -102,6 +105,8 @@ impl AllRows {
 
     pub(super) fn unwatch(&self, connection: &Connection) -> rusqlite::Result<()> {
         lock(&self.changes).tables.clear();
+        // A migration may create a trigger and fire it, which must not recurse.
+        connection.pragma_update(None, "recursive_triggers", false)?;
         // Ask SQLite which triggers exist, because rolling back a migration restores those that we dropped.
         // The guards let the application create none.
         let query = "SELECT name FROM sqlite_temp_schema WHERE type = 'trigger'";

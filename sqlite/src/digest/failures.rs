@@ -26,7 +26,8 @@ pub(super) const RAISE_FUNCTION: &str = "quorate_raise";
 /// What the schema lets a statement do under `FAIL`.
 #[derive(Default)]
 pub(super) struct Failures {
-    has_triggers: bool,
+    /// Whether the application has any trigger.
+    pub(super) has_triggers: bool,
     /// Whether a constraint or a trigger may choose `FAIL`, so that any statement can end with it.
     pub(super) schema_may_fail: bool,
     /// The tables that a foreign key refers to. Empty unless a trigger may `RAISE(FAIL)`.
@@ -54,10 +55,6 @@ impl Failures {
             }
         }
         Ok(failures)
-    }
-
-    pub(super) const fn needs_witness(&self) -> bool {
-        self.has_triggers
     }
 
     /// Whether a statement can stop after it has changed a row of `table`, but before our `AFTER` trigger.

@@ -3,9 +3,8 @@
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, params_from_iter};
 
-use super::conflicts::Conflicts;
 use super::failures::{Failures, MAY_FAIL_FUNCTION, raise_witness};
-use super::{Hash, quoted};
+use super::{Hash, conflicts, quoted};
 use crate::foreign_keys::pragma_rows;
 
 /// Our triggers call this function with the index of their table, and then the key of a changed row.
@@ -16,9 +15,8 @@ pub(super) const MAY_REPLACE_FUNCTION: &str = "quorate_may_replace";
 const ROWID_NAMES: [&str; 3] = ["_rowid_", "rowid", "oid"];
 /// SQLite limits the arguments of a function, and the depth of an expression. This is far below both limits.
 const MAX_KEY_COLUMNS: usize = 100;
-/// The values of `hidden` in `PRAGMA table_xinfo` for the two kinds of generated columns.
+/// The value of `hidden` in `PRAGMA table_xinfo` for a generated column that is not stored.
 const VIRTUAL_COLUMN: u32 = 2;
-const STORED_COLUMN: u32 = 3;
 
 pub(super) struct Table {
     name: String,
@@ -31,23 +29,30 @@ pub(super) struct Table {
     select_by_key: String,
 }
 
-pub(super) struct Column {
-    pub(super) name: String,
+struct Column {
+    name: String,
     /// The SQL of the default of a `NOT NULL` column, which `REPLACE` stores instead of a null.
-    pub(super) replacement_for_null: Option<String>,
-    pub(super) is_in_primary_key: bool,
-    pub(super) is_generated: bool,
+    replacement_for_null: Option<String>,
+    is_in_primary_key: bool,
     is_virtual: bool,
 }
 
 impl Table {
     pub(super) fn read(connection: &Connection, name: String) -> rusqlite::Result<Self> {
         let columns = pragma_rows(connection, "table_xinfo", &name, |row| {
+            let default: Option<String> = if row.get("notnull")? { row.get("dflt_value")? } else { None };
+            // The text may end with a comment. It may also be an unquoted word, which is a string only in the
+            // definition of a column, and which we therefore cannot use.
+            let mut default = default.map(|text| format!("({text}\n)"));
+            if let Some(sql) = &default
+                && !conflicts::compiles(connection, &format!("SELECT {sql}"))?
+            {
+                default = None;
+            }
             Ok(Column {
                 name: row.get("name")?,
-                replacement_for_null: if row.get("notnull")? { row.get("dflt_value")? } else { None },
+                replacement_for_null: default,
                 is_in_primary_key: row.get("pk")?,
-                is_generated: matches!(row.get("hidden")?, VIRTUAL_COLUMN | STORED_COLUMN),
                 is_virtual: row.get::<_, u32>("hidden")? == VIRTUAL_COLUMN,
             })
         })?;
@@ -95,6 +100,7 @@ impl Table {
         connection: &Connection,
         index: usize,
         failures: &Failures,
+        is_recursive: bool,
     ) -> rusqlite::Result<()> {
         let table = quoted(&self.name);
         let note = |prefix: &str| {
@@ -112,7 +118,7 @@ impl Table {
             create("updated", "AFTER UPDATE", "", &[note("old."), note("new.")])?;
             create("deleted", "AFTER DELETE", "", &[note("old.")])?;
         }
-        if failures.needs_witness() {
+        if failures.has_triggers {
             let condition = format!("WHEN {MAY_FAIL_FUNCTION}()");
             for (event, rows) in
                 [("INSERT", &["new."][..]), ("UPDATE", &["old.", "new."]), ("DELETE", &["old."])]
@@ -134,12 +140,20 @@ impl Table {
             let names: Vec<_> = primary_key.take(1).chain(ROWID_NAMES).map(quoted).collect();
             create("moved", &format!("AFTER UPDATE OF {}", names.join(", ")), "", &[note("old.")])?;
         }
-        let conflicts = Conflicts::read(connection, &self.name, &self.columns, self.has_rowid)?;
-        // The key is unqualified, because for a table called `new`, `new.rowid` would mean the trigger's row.
-        let rows = conflicts.lookups.iter().map(|lookup| format!("{} {lookup}", note("")));
-        let whole =
-            conflicts.blind_spots.iter().map(|it| format!("SELECT {NOTE_FUNCTION}({index}) WHERE {it}"));
-        let body: Vec<_> = rows.chain(whole).collect();
+        let indices = conflicts::unique_indices(connection, &self.name, self.has_rowid)?;
+        if is_recursive {
+            // `REPLACE` now runs the triggers for `DELETE`. A table without rowids has one already.
+            if self.has_rowid && !indices.is_empty() {
+                create("deleted", "AFTER DELETE", "", &[note("old.")])?;
+            }
+            return Ok(());
+        }
+        let mut body = Vec::new();
+        for index in indices {
+            let lookup = conflicts::lookup(connection, &self.name, &index, |column| self.new_value(column))?;
+            // The key is unqualified, because for a table called `new`, `new.rowid` would mean the trigger's row.
+            body.extend(lookup.map(|lookup| format!("{} {lookup}", note(""))));
+        }
         if !body.is_empty() {
             let condition = format!("WHEN {MAY_REPLACE_FUNCTION}()");
             create("inserting", "BEFORE INSERT", &condition, &body)?;
@@ -148,10 +162,20 @@ impl Table {
         Ok(())
     }
 
-    /// The hash of the row with this `key`, or of its absence. An empty key stands for the whole table.
+    /// The SQL with which a `BEFORE` trigger reads the value that `REPLACE` is about to store in `column`.
+    fn new_value(&self, column: &str) -> String {
+        let value = format!("new.{}", quoted(column));
+        let column = self.columns.iter().find(|it| it.name == column);
+        match column.and_then(|it| it.replacement_for_null.as_ref()) {
+            Some(default) => format!("coalesce({value}, {default})"),
+            None => value,
+        }
+    }
+
+    /// The hash of the row with this `key`, or of its absence.
     pub(super) fn hash_row(&self, connection: &Connection, key: &[ValueRef<'_>]) -> rusqlite::Result<u64> {
         let mut hash = self.seed();
-        if key.is_empty() {
+        if !self.has_usable_key() {
             hash.add(&self.hash_all_rows(connection)?.to_le_bytes());
             return Ok(hash.0);
         }

@@ -15,18 +15,18 @@ const TABLES: &[&str] = &[
     "CREATE TABLE t (k TEXT, v, PRIMARY KEY (k COLLATE NOCASE)) WITHOUT ROWID",
 ];
 
-fn fill(count: u32) -> String {
+pub(crate) fn fill(count: u32) -> String {
     format!("{} INSERT INTO t (k, v) SELECT n, n FROM number", with_numbers(count))
 }
 
-fn digest_after(schema: &str, command: Command) -> u64 {
+pub(crate) fn digest_after(schema: &str, command: Command) -> u64 {
     let mut fixture = Fixture::new(schema);
     fixture.apply(command).unwrap();
     fixture.digest()
 }
 
 /// Whether `command` reveals that the `corruption` has happened to one of two databases.
-fn reveals(schema: &str, corruption: &str, command: &Command) -> bool {
+pub(crate) fn reveals(schema: &str, corruption: &str, command: &Command) -> bool {
     let mut healthy = Fixture::new(schema);
     let mut corrupt = healthy.copied();
     Connection::open(corrupt.directory.path().join("sqlite.db")).unwrap().execute_batch(corruption).unwrap();
@@ -157,108 +157,6 @@ fn an_aborted_statement_does_not_count_beside_fail() {
             assert_eq!(digest_after(&schema, careless(&texts)), expected, "{table}");
         }
     }
-}
-
-/// In one database, the row that conflicts has been corrupted so that it does not, and stays.
-#[test]
-fn a_row_that_replace_removes_counts() {
-    let index = |definition: &str| format!("CREATE UNIQUE INDEX \"i(\" ON new {definition}");
-    let cases = [
-        ("v UNIQUE", String::new(), "'a'"),
-        ("v TEXT UNIQUE", "UPDATE new SET v = 7 WHERE k = 1".into(), "7"),
-        ("v NOT NULL DEFAULT 'a' UNIQUE", String::new(), "NULL"),
-        ("v NOT NULL DEFAULT a UNIQUE", String::new(), "NULL"),
-        ("v NOT NULL DEFAULT 'A'", index("(lower(\"V\"))"), "NULL"),
-        ("v NOT NULL DEFAULT 'A', upper AS (upper(v)) STORED UNIQUE", String::new(), "NULL"),
-        ("v, upper AS (upper(v)) UNIQUE", String::new(), "'A'"),
-        ("v, w DEFAULT 0", index("(w DESC, v COLLATE NOCASE)"), "'A'"),
-        ("v", index("(v) WHERE new.v != ')' -- a comment"), "'a'"),
-        ("v", index("(substr(v, 1, 1) /* , */ DESC, length(v) > 0)"), "'ab'"),
-        ("v", index("(lower(v) COLLATE RTRIM) WHERE k > 0"), "'A '"),
-    ];
-    for (columns, more, value) in cases {
-        for kind in ["", "WITHOUT ROWID"] {
-            let schema = format!(
-                "CREATE TABLE new (k INTEGER PRIMARY KEY, {columns}) {kind};
-                 INSERT INTO new (k, v) VALUES (1, 'a'), (2, 'b'); {more}"
-            );
-            for text in [
-                format!("REPLACE INTO new (k, v) VALUES (3, {value})"),
-                format!("update or replace new SET v = {value} WHERE k = 2"),
-            ] {
-                let corruption = "UPDATE new SET v = 'x' WHERE k = 1";
-                assert!(reveals(&schema, corruption, &query(&text)), "{schema}: {text}");
-                assert!(!reveals(&schema, "", &query(&text)), "{schema}: {text}");
-            }
-        }
-    }
-}
-
-/// The new row gets the rowid 4, and then conflicts with row 1.
-#[test]
-fn a_row_that_conflicts_by_an_automatic_rowid_counts() {
-    for (columns, index) in [
-        ("", "(k % 3, v)"),
-        (", slot AS (k % 3)", "(slot, v)"),
-        (", next AS ([K] + 1), slot AS (next % 3)", "(slot || v)"),
-        ("", "(lower(v)) WHERE k > 0"),
-    ] {
-        let schema = format!(
-            "CREATE TABLE t (k INTEGER PRIMARY KEY, v {columns}); CREATE UNIQUE INDEX i ON t {index};
-             INSERT INTO t (k, v) VALUES (1, 'a'), (3, 'b')"
-        );
-        let replace = query("REPLACE INTO t (v) VALUES ('a')");
-        assert!(reveals(&schema, "UPDATE t SET v = 'x' WHERE k = 1", &replace), "{schema}");
-        assert!(!reveals(&schema, "", &replace), "{schema}");
-    }
-}
-
-/// A corrupt row that the command does not change shows whether the whole table was read.
-#[test]
-fn an_ordinary_replace_does_not_read_the_whole_table() {
-    for (columns, index, value) in [
-        ("v", "(k, v)", "'a'"),
-        ("v, kind", "(lower(v)) WHERE kind IS NULL", "'a'"),
-        ("v, upper AS (upper(v))", "(upper)", "'a'"),
-        ("v NOT NULL DEFAULT 'a'", "(v)", "NULL"),
-        ("v NOT NULL DEFAULT a", "(lower(v))", "'a'"),
-    ] {
-        let schema = format!(
-            "CREATE TABLE t (k INTEGER PRIMARY KEY, {columns}); CREATE UNIQUE INDEX i ON t {index};
-             INSERT INTO t (k, v) VALUES (1, 'a'), (2, 'b')"
-        );
-        let replace = query(&format!("REPLACE INTO t (v) VALUES ({value})"));
-        assert!(!reveals(&schema, "UPDATE t SET v = 'x' WHERE k = 2", &replace), "{schema}");
-    }
-}
-
-#[test]
-fn a_row_that_the_schema_replaces_counts_as_deleted() {
-    for schema in [
-        "CREATE TABLE t (k PRIMARY KEY, v UNIQUE ON CONFLICT REPLACE)",
-        "CREATE TABLE t (k PRIMARY KEY, v UNIQUE);
-         CREATE TRIGGER evict BEFORE INSERT ON t BEGIN REPLACE INTO t VALUES (new.k, new.v); SELECT RAISE(IGNORE); END",
-    ] {
-        let schema = format!("{schema}; {}", fill(3));
-        let insert = "INSERT INTO t VALUES (4, 1)";
-        let [implicit, explicit] = [&[insert][..], &["DELETE FROM t WHERE v = 1", insert]]
-            .map(|texts| digest_after(&schema, careless(texts)));
-        assert_eq!(implicit, explicit, "{schema}");
-    }
-}
-
-#[test]
-fn looking_for_replaced_rows_changes_no_outcome() {
-    let mut fixture = Fixture::new(
-        "CREATE TABLE checked (v CHECK (json_valid(v)));
-         CREATE UNIQUE INDEX one ON checked (v ->> 'id');
-         CREATE TABLE partial (v, w NOT NULL DEFAULT word UNIQUE);
-         CREATE UNIQUE INDEX two ON partial (v ->> 'id') WHERE json_valid(v);
-         CREATE TRIGGER keep BEFORE DELETE ON partial BEGIN SELECT RAISE(ABORT, 'deleted'); END",
-    );
-    fixture.run("INSERT OR IGNORE INTO checked VALUES ('{')").unwrap();
-    fixture.run(r#"REPLACE INTO partial VALUES ('{"id": 1}', 1), ('{', 2), ('{"id": 1}', 3)"#).unwrap();
-    assert_eq!(fixture.read("SELECT w FROM partial ORDER BY w"), "2\n3");
 }
 
 #[test]

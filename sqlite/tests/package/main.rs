@@ -12,5 +12,6 @@ mod nodes;
 mod queries;
 mod random;
 mod released_digests;
+mod replace;
 #[cfg(target_os = "linux")]
 mod temporary_files;
