@@ -105,10 +105,12 @@
 //!
 //! - It omits virtual tables, and does not search the files for corruption. So a corrupt value shows only once a
 //!   command changes its row, or copies it into another.
-//! - It uses temporary triggers, so SQLite may update or delete the rows of a statement in another order than without them.
+//! - It uses temporary triggers, with the side effects that any trigger has. SQLite may change the rows of a statement
+//!   in another order, and may compute a virtual column that the statement does not need.
 //! - A schema with triggers of its own, or with a cycle of foreign keys that have actions, also gets `BEFORE` triggers.
-//!   These make SQLite compute generated columns and check strict types earlier. In such a schema, the digest covers
-//!   a row that `REPLACE` removes only if the conflict is between plain columns, and not in an expression.
+//!   SQLite then checks strict types earlier, and `INSERT .. SELECT *` never copies implicit rowids.
+//! - In such a schema, it can miss a row that `REPLACE` removes. That happens if the conflict involves an expression,
+//!   a default that is an unquoted word, or a value that SQLite or a trigger fills in later.
 //! - Below level 3 of the cluster, it covers only 64 rows of each command, and neither `WITHOUT ROWID` tables
 //!   nor migrations.
 //!

@@ -141,10 +141,11 @@ impl Table {
             create("moved", &format!("AFTER UPDATE OF {}", names.join(", ")), "", &[note("old.")])?;
         }
         let indices = conflicts::unique_indices(connection, &self.name, self.has_rowid)?;
+        let condition = format!("WHEN {MAY_REPLACE_FUNCTION}()");
         if is_recursive {
             // `REPLACE` now runs the triggers for `DELETE`. A table without rowids has one already.
             if self.has_rowid && !indices.is_empty() {
-                create("deleted", "AFTER DELETE", "", &[note("old.")])?;
+                create("deleted", "AFTER DELETE", &condition, &[note("old.")])?;
             }
             return Ok(());
         }
@@ -155,7 +156,6 @@ impl Table {
             body.extend(lookup.map(|lookup| format!("{} {lookup}", note(""))));
         }
         if !body.is_empty() {
-            let condition = format!("WHEN {MAY_REPLACE_FUNCTION}()");
             create("inserting", "BEFORE INSERT", &condition, &body)?;
             create("updating", "BEFORE UPDATE", &condition, &body)?;
         }
