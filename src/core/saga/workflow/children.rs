@@ -41,7 +41,8 @@ impl Workflow {
         }
     }
 
-    /// The next event that makes `step` stuck with this `error`: first the error, and then the state.
+    /// The next event on the way to marking `step` as stuck. `Stuck` carries no text, so that takes two events:
+    /// the first records `error`, and the second changes the state.
     fn get_stuck(&self, step: StepId, error: &str) -> Event {
         let error = self.error_after(step, error);
         if self.step(step).is_some_and(|state| state.error.as_ref() == Some(&error)) {
@@ -82,7 +83,8 @@ impl Engine {
         }
     }
 
-    /// The step whose child a caller's start under this `key` would restore.
+    /// The parent and its step, if `key` is the key of that step's child. A caller's start under such a key
+    /// begins no saga of its own, and goes to [`restore_child`](Self::restore_child).
     pub(super) fn child_to_restore(&self, key: &str) -> Option<ParentStep> {
         let (id, step) = self.parent_step_of(key)?;
         (self.planned(id)?.1.work(step)? == Work::Child).then_some((id, step))
@@ -113,7 +115,8 @@ impl Engine {
     fn plan_child(&mut self, (id, step): ParentStep, child: &NewSaga) -> Result<RunPlan, Refusal> {
         let (parent, plan) = self.planned(id).ok_or(Refusal::UnknownPlan)?;
         let key = parent.child_key(step);
-        // A caller can take the key only while the parent's plan is missing.
+        // We recognise a child's key only by its parent's plan. Without that plan, a caller may have started an
+        // unrelated saga under the key, which the parent must not adopt.
         if self.keys.contains_key(&*key) {
             return Err(Refusal::BelongsToParent);
         }
