@@ -125,7 +125,7 @@ fn looking_for_replaced_rows_changes_no_outcome() {
 
 /// As [`assert_same_rows`], and also with a trigger in the schema.
 #[track_caller]
-fn assert_same_as_plain_sqlite(schema: &str, text: &str) {
+fn assert_same_rows_with_a_trigger_too(schema: &str, text: &str) {
     assert_same_rows(schema, text);
     assert_same_rows(&format!("{schema}; {TRIGGER}"), text);
 }
@@ -147,11 +147,11 @@ const COMMENTED_DEFAULT: &str = "CREATE TABLE t (k INTEGER PRIMARY KEY, v NOT NU
 
 #[test]
 fn a_default_may_end_with_a_comment() {
-    assert_same_as_plain_sqlite(COMMENTED_DEFAULT, "INSERT INTO t (k) VALUES (1)");
+    assert_same_rows_with_a_trigger_too(COMMENTED_DEFAULT, "INSERT INTO t (k) VALUES (1)");
 }
 
 #[test]
-fn such_a_default_stops_no_node_when_the_level_rises() {
+fn a_commented_default_stops_no_node_when_the_level_rises() {
     let mut fixture = Fixture::empty();
     fixture.apply_at(2, Command::Migrate(1, format!("{COMMENTED_DEFAULT}; {TRIGGER}"))).unwrap();
     fixture.apply_at(3, query("SELECT 1")).unwrap();
@@ -159,7 +159,7 @@ fn such_a_default_stops_no_node_when_the_level_rises() {
 
 #[test]
 fn a_row_that_a_condition_excludes_by_affinity_is_not_evaluated() {
-    assert_same_as_plain_sqlite(
+    assert_same_rows_with_a_trigger_too(
         "CREATE TABLE t (k INTEGER PRIMARY KEY, v, format TEXT);
          CREATE UNIQUE INDEX i ON t (v ->> 'x') WHERE format != 0",
         "REPLACE INTO t VALUES (1, 'plain', 0)",
@@ -178,12 +178,12 @@ fn a_command_can_handle_a_check_that_replace_violates() {
 #[test]
 fn replace_in_another_table_does_not_make_or_ignore_fail() {
     let schema = format!("{CHECKED_JSON}; CREATE TABLE other (name UNIQUE ON CONFLICT REPLACE)");
-    assert_same_as_plain_sqlite(&schema, "INSERT OR IGNORE INTO t VALUES (1, '{'), (2, '{}')");
+    assert_same_rows_with_a_trigger_too(&schema, "INSERT OR IGNORE INTO t VALUES (1, '{'), (2, '{}')");
 }
 
 #[test]
 fn an_index_is_not_evaluated_for_a_null_that_a_default_replaces() {
-    assert_same_as_plain_sqlite(
+    assert_same_rows_with_a_trigger_too(
         "CREATE TABLE t (k INTEGER PRIMARY KEY, v NOT NULL DEFAULT 'a');
          CREATE UNIQUE INDEX i ON t (json_object(v, 1))",
         "REPLACE INTO t VALUES (1, NULL)",
@@ -219,7 +219,7 @@ fn an_update_visits_its_rows_in_the_same_order_as_in_plain_sqlite() {
 /// The expression would fail for row 1, which is not in the index.
 #[test]
 fn an_index_is_not_evaluated_for_an_old_row_outside_of_it() {
-    assert_same_as_plain_sqlite(
+    assert_same_rows_with_a_trigger_too(
         "CREATE TABLE t (k INTEGER PRIMARY KEY, v, size INTEGER);
          CREATE UNIQUE INDEX i ON t (v ->> 'x') WHERE length(v) = size; INSERT INTO t VALUES (1, '{', 7)",
         r#"REPLACE INTO t VALUES (2, '{"x":1}', 7)"#,
