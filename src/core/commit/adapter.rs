@@ -22,19 +22,19 @@
 // | `receipts.rs` | text that a resource stores with its yes vote, and gets back at commit or abort |
 // | `survey.rs` | finding branches that another coordinator's store has left prepared |
 // | `first_scan.rs` | after a restart, looking for proof that the store is an older copy |
-// | `admission.rs` | the limit on prepared branches |
-// | `backlog.rs` | transactions that wait for the coordinator's congestion window |
+// | `places.rs` | the limit on prepared branches |
+// | `backlog.rs` | transactions that wait for that limit, or for the coordinator's congestion window |
 // | `prepares.rs` | the limit on running prepares, and how it is shared between sets of resources |
 // | `roster.rs`, `waiters.rs` | the order and mode of a transaction, and the answer to its caller |
 // | `branch.rs`, `reports.rs` | what resources and the application receive |
 
-mod admission;
 mod backlog;
 mod branch;
 mod dispatcher;
 mod finished;
 mod first_scan;
 mod host;
+mod places;
 mod prepares;
 mod receipts;
 mod records;

@@ -50,11 +50,7 @@ impl Drop for LargeWrite<'_> {
     fn drop(&mut self) {
         let large_writes = &self.node.shared.large_writes;
         let now = self.node.now();
-        if self.has_succeeded {
-            lock(&large_writes.window).on_success(self.bytes, now);
-        } else {
-            lock(&large_writes.window).on_failure(now);
-        }
+        lock(&large_writes.window).on_end(self.bytes, self.has_succeeded, now);
         large_writes.adjust_semaphore(now);
     }
 }

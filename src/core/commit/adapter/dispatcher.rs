@@ -2,14 +2,15 @@
 //! results back into requests. It also runs the *scan*, which lists the branches that are prepared at a
 //! resource, and aborts those that belong to no open transaction (orphans).
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::admission::{Admission, Applicant};
+use super::backlog::{Backlog, Waiting, class_of};
 use super::first_scan::FirstScan;
+use super::places::{Holder, Places};
 use super::survey::Survey;
 use super::waiters::{Verdict, Waiters};
 use super::worker::Worker;
@@ -21,6 +22,10 @@ use crate::commit::participant::{self, Phase, Refusal};
 use crate::commit::{Nodes, TxId, Vote, coordinator};
 use crate::id::{NodeId, RequestId};
 use crate::time::Time;
+
+/// The queue length from which [`Dispatcher::check_queue`] may reject new transactions. It is a quarter of the
+/// default `max_transactions`.
+const LONG_QUEUE: usize = 1024;
 
 /// Something that the driver must do for the dispatcher. The driver starts the actions in the order given,
 /// except that it may pass on requests earlier.
@@ -74,6 +79,7 @@ struct Attached<W> {
     owner: Owner,
     /// `None` once the resource is written off, or the node has stopped.
     worker: Option<Worker<W>>,
+    places: Places,
     scan: Scan,
     survey: Survey,
 }
@@ -97,7 +103,8 @@ pub struct Dispatcher<W> {
     me: NodeId,
     limits: CallLimits,
     attached: BTreeMap<Slot, Attached<W>>,
-    admission: Admission<W>,
+    /// The driver limits the number of waiting callers, and with it this backlog.
+    backlog: Backlog<Vec<(NodeId, W)>>,
     first_scan: FirstScan,
     waiters: Waiters,
     /// The participant's refusal of the current operator request, kept until `Notice::Handled` tells us which
@@ -119,12 +126,15 @@ impl<W: Work> Dispatcher<W> {
         limits: CallLimits,
     ) -> Self {
         let mut attached = BTreeMap::new();
-        let mut admission = Admission::new();
         for (name, owner) in resources {
             let Some(participant) = host.participant(owner.slot) else { continue };
-            let unfinished =
-                participant.transactions().filter(|(_, phase)| !matches!(phase, Phase::Finished(_)));
-            admission.inherit(owner.slot, unfinished.map(|(tx, _)| tx));
+            // The branches from before the restart or leader change are still prepared, so they hold places.
+            let mut places = Places::default();
+            for (tx, _) in
+                participant.transactions().filter(|(_, phase)| !matches!(phase, Phase::Finished(_)))
+            {
+                places.take(Holder::Ending(tx), Nodes::new());
+            }
             let in_doubt =
                 participant.transactions().filter(|(_, phase)| *phase == Phase::InDoubt { heuristic: None });
             let mut worker = Worker::new(limits.max_calls, in_doubt.map(|(tx, _)| tx));
@@ -132,7 +142,7 @@ impl<W: Work> Dispatcher<W> {
             let worker = Some(worker);
             attached.insert(
                 owner.slot,
-                Attached { name, owner, worker, scan: Scan::Due(Time::ZERO), survey: Survey::new() },
+                Attached { name, owner, worker, places, scan: Scan::Due(Time::ZERO), survey: Survey::new() },
             );
         }
         let first_scan = host.next_transaction().map(|next| FirstScan::new(next, attached.keys().copied()));
@@ -141,7 +151,7 @@ impl<W: Work> Dispatcher<W> {
             me: host.id(),
             limits,
             attached,
-            admission,
+            backlog: Backlog::EMPTY,
             first_scan: first_scan.unwrap_or_default(),
             waiters,
             refusal: None,
@@ -151,13 +161,26 @@ impl<W: Work> Dispatcher<W> {
     }
 
     /// Returns the request that begins a transaction with these [ordered](Roster::order) branches. Returns
-    /// `None` if the transaction must wait for admission (see `admission.rs`). It is then begun later by an
+    /// `None` if the transaction must wait for admission (see `places.rs`). It is then begun later by an
     /// [`Action::Request`], or fails with an `Action::Answer`.
     pub fn begin(&mut self, id: RequestId, branches: Vec<(NodeId, W)>, now: Time) -> Option<Request<W>> {
-        let deadline = now.after(self.place_timeout());
-        let must_wait = !self.first_scan.has_passed();
-        let admitted = self.admission.apply(Applicant { id, branches, deadline }, must_wait)?;
-        Some(Request::Coordinator(self.waiters.begin(id, admitted.branches)))
+        let class = class_of(&branches);
+        let has_places = self.first_scan.has_passed() && bottleneck(&self.attached, &class).is_none();
+        if has_places && self.backlog.queue(&class).is_none() {
+            return Some(self.take_places(id, &class, branches));
+        }
+        self.backlog
+            .push(class, Waiting { id, deadline: now.after(self.place_timeout()), transaction: branches });
+        None
+    }
+
+    fn take_places(&mut self, id: RequestId, class: &Nodes, branches: Vec<(NodeId, W)>) -> Request<W> {
+        for Attached { owner, places, .. } in self.attached.values_mut() {
+            if places.limit.is_some() && class.contains(&owner.slot.node()) {
+                places.take(Holder::Beginning(id), class.clone());
+            }
+        }
+        Request::Coordinator(self.waiters.begin(id, branches))
     }
 
     /// Rejects a transaction if the admission queue for its resources is long, and the oldest entry has
@@ -166,12 +189,10 @@ impl<W: Work> Dispatcher<W> {
     /// entries.
     pub fn check_queue(&self, branches: &[(NodeId, W)], now: Time) -> Result<(), Error> {
         let timeout = self.place_timeout();
-        let is_old = |deadline: Time| timeout.saturating_sub(deadline.since(now)) >= timeout / 10;
-        if self.admission.head_of_long_queue(branches).is_some_and(is_old) {
-            Err(Error::Busy)
-        } else {
-            Ok(())
-        }
+        let long = self.backlog.queue(&class_of(branches)).filter(|queue| queue.len() >= LONG_QUEUE);
+        let waited =
+            long.and_then(VecDeque::front).map(|first| timeout.saturating_sub(first.deadline.since(now)));
+        if waited >= Some(timeout / 10) { Err(Error::Busy) } else { Ok(()) }
     }
 
     /// How long a transaction may wait for admission: as long as it could wait for its first vote.
@@ -181,8 +202,8 @@ impl<W: Work> Dispatcher<W> {
 
     /// Bounds the prepared branches of a local resource. Call it before the first transaction, and after each change.
     pub fn limit_prepared(&mut self, slot: Slot, limit: usize) {
-        if self.attached.get(&slot).is_some_and(|attached| attached.worker.is_some()) {
-            self.admission.set_limit(slot, limit);
+        if let Some(Attached { worker: Some(_), places, .. }) = self.attached.get_mut(&slot) {
+            places.limit = Some(limit);
         }
     }
 
@@ -228,7 +249,7 @@ impl<W: Work> Dispatcher<W> {
         }
         self.admit(out);
         // `unfinished` counts only the transactions that have reached the host.
-        let has_unbegun = self.admission.has_applicants() || self.waiters.has_beginning();
+        let has_unbegun = self.backlog.len() > 0 || self.waiters.has_beginning();
         if ends_step && self.is_draining && self.unfinished == 0 && !has_unbegun {
             self.is_draining = false;
             out.push(Action::Drained);
@@ -238,15 +259,11 @@ impl<W: Work> Dispatcher<W> {
     /// Begins the queued transactions that admission control now lets through.
     fn admit(&mut self, out: &mut Vec<Action<W>>) {
         while self.first_scan.has_passed()
-            && let Some(Applicant { id, branches, .. }) = self.admission.pop()
+            && let Some((class, next)) =
+                self.backlog.pop(|class, _| bottleneck(&self.attached, class).is_none())
         {
-            out.push(Action::Request(Request::Coordinator(self.waiters.begin(id, branches))));
+            out.push(Action::Request(self.take_places(next.id, &class, next.transaction)));
         }
-    }
-
-    fn release_places(&mut self, tx: TxId) {
-        let worker = |slot| self.attached.get(&slot)?.worker.as_ref();
-        self.admission.release(tx, |slot| worker(slot).is_some_and(|worker| worker.knows(tx)));
     }
 
     fn on_prepare(&mut self, slot: Slot, tx: TxId, work: W, class: Nodes, out: &mut Vec<Action<W>>) {
@@ -299,14 +316,16 @@ impl<W: Work> Dispatcher<W> {
     fn on_coordinator(&mut self, notice: coordinator::Notice, now: Time, out: &mut Vec<Action<W>>) {
         use coordinator::Notice;
 
-        match notice {
-            Notice::Begun { id, tx } => self.admission.begun(id, tx),
-            Notice::Refused { id, .. } => self.admission.refused(id),
-            Notice::Decided { tx, .. } => {
-                self.admission.decided(tx);
-                self.release_places(tx);
+        for attached in self.attached.values_mut() {
+            let places = &mut attached.places;
+            match notice {
+                Notice::Begun { id, tx } => _ = places.pass(Holder::Beginning(id), Holder::Undecided(tx)),
+                Notice::Refused { id, .. } => places.release(Holder::Beginning(id)),
+                Notice::Decided { tx, .. } if places.pass(Holder::Undecided(tx), Holder::Ending(tx)) => {
+                    attached.release_place(tx);
+                }
+                _ => {}
             }
-            _ => {}
         }
         match notice {
             Notice::Overdue { tx, .. } => out.push(Action::Report(Event::Overdue { tx })),
@@ -326,7 +345,8 @@ impl<W: Work> Dispatcher<W> {
                 if let Some(lost) = Slot::of(report.participant).and_then(|slot| self.attached.get_mut(&slot))
                 {
                     lost.worker = None;
-                    self.admission.remove(lost.owner.slot);
+                    // The transactions that wait for it go on to the coordinator, which refuses them.
+                    lost.places = Places::default();
                     for (tx, _) in report.transactions.iter() {
                         answer(self.waiters.resource_finished(*tx, lost.owner.slot), out);
                     }
@@ -352,10 +372,15 @@ impl<W: Work> Dispatcher<W> {
             }
         }
         answer(self.waiters.expire(now), out);
-        for (id, slot, limit) in self.admission.expire(now) {
-            let resource = self.attached.get(&slot).map(|attached| attached.name.clone()).unwrap_or_default();
-            out.push(Action::Report(Event::Crowded { resource, limit }));
-            out.push(Action::Answer(id, Err(Error::Busy)));
+        let crowded = |class: &Nodes| bottleneck(&self.attached, class);
+        while let Some((class, late)) =
+            self.backlog.pop(|class, deadline| deadline <= now && crowded(class).is_some())
+        {
+            out.extend(
+                crowded(&class)
+                    .map(|(name, limit)| Action::Report(Event::Crowded { resource: name.into(), limit })),
+            );
+            out.push(Action::Answer(late.id, Err(Error::Busy)));
         }
     }
 
@@ -426,7 +451,6 @@ impl<W: Work> Dispatcher<W> {
                 false
             }
             (_, Ok(_)) => {
-                self.admission.ended(slot, tx);
                 if let Some(worker) = worker {
                     worker.ended(tx);
                     out.push(Action::Submit(slot, participant::Request::Done { tx }));
@@ -444,8 +468,10 @@ impl<W: Work> Dispatcher<W> {
         if has_finished {
             answer(self.waiters.resource_finished(tx, slot), out);
         }
-        self.begin_calls(slot, out);
-        self.release_places(tx);
+        if let Some(attached) = self.attached.get_mut(&slot) {
+            attached.begin_calls(out);
+            attached.release_place(tx);
+        }
         self.admit(out);
     }
 
@@ -471,7 +497,7 @@ impl<W: Work> Dispatcher<W> {
             out.extend(proof.map(|tx| Action::Submit(slot, participant::Request::QueryOutcome { tx })));
             self.admit(out);
         }
-        let Some(Attached { name, owner, worker, scan, survey }) = self.attached.get_mut(&slot) else {
+        let Some(Attached { name, owner, worker, scan, survey, .. }) = self.attached.get_mut(&slot) else {
             return;
         };
         let ids = match ids {
@@ -511,7 +537,9 @@ impl<W: Work> Dispatcher<W> {
             attached.worker = None;
         }
         answer(self.waiters.stop(), out);
-        answer(self.admission.dismiss().map(|id| (id, Err(Error::Stopped))), out);
+        while let Some((_, unbegun)) = self.backlog.pop(|_, _| true) {
+            out.push(Action::Answer(unbegun.id, Err(Error::Stopped)));
+        }
         if self.unfinished > 0 {
             out.push(Action::Report(Event::Unfinished { count: self.unfinished }));
         }
@@ -535,6 +563,19 @@ impl<W> Attached<W> {
             out.push(Action::Call { owner: self.owner, tx, call, receipt });
         }
     }
+
+    /// Releases the place of `tx`, if it is decided and its branch here is gone.
+    fn release_place(&mut self, tx: TxId) {
+        if !self.worker.as_ref().is_some_and(|worker| worker.knows(tx)) {
+            self.places.release(Holder::Ending(tx));
+        }
+    }
+}
+
+/// The first resource that has no place for `class`, and its limit.
+fn bottleneck<'a, W>(attached: &'a BTreeMap<Slot, Attached<W>>, class: &Nodes) -> Option<(&'a str, usize)> {
+    let mut resources = class.iter().filter_map(|node| attached.get(&Slot::of(*node)?));
+    resources.find_map(|it| Some((it.name.as_str(), it.places.exhausted_for(class)?)))
 }
 
 /// Reports the error of a prepare that no caller receives, if there is one.

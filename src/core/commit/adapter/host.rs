@@ -22,7 +22,7 @@ use alloc::vec::Vec;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::backlog::Backlog;
+use super::backlog::{self, Backlog, Waiting};
 use super::receipts::{Receipt, Receipts};
 use super::records::{AdapterCell, CATALOG, Catalog, MISPLACED, Part, RECEIPTS, Slot, Stored};
 use super::role::Main;
@@ -33,7 +33,6 @@ use crate::durable::{DurableState, Record, Recover, RecoverError, replay};
 use crate::id::{NodeId, RequestId};
 use crate::machine::inner::InnerContext;
 use crate::machine::{Capabilities, Context, Effect, EffectOf, Input, InputOf, Machine, Never};
-use crate::time::Delay;
 use crate::versions::REASONS;
 
 /// The trait bounds on the work, which is one resource's part of a transaction.
@@ -140,8 +139,8 @@ pub struct Host<W, M> {
     mail: VecDeque<Mail<W>>,
     /// The acknowledgements that we hold back until the resource has committed or aborted.
     delayed: BTreeMap<(Slot, TxId), Message<W>>,
-    backlog: Backlog<W>,
-    tick: Delay,
+    backlog: Backlog<coordinator::Request<W>>,
+    config: Arc<Config>,
     is_draining: bool,
     /// The number in the last [`Notice::Unfinished`].
     unfinished: Option<usize>,
@@ -185,8 +184,8 @@ impl<W: Work, M: Main<W>> Host<W, M> {
             replicas: BTreeMap::new(),
             mail: VecDeque::new(),
             delayed: BTreeMap::new(),
-            backlog: Backlog::new(config),
-            tick: config.resend_interval,
+            backlog: Backlog::EMPTY,
+            config: Arc::clone(config),
             is_draining: false,
             unfinished: None,
         };
@@ -397,15 +396,40 @@ impl<W: Work, M: Main<W>> Host<W, M> {
         }
     }
 
+    /// Passes a request to the coordinator, but queues a transaction that its congestion window would refuse.
+    fn admit(&mut self, request: coordinator::Request<W>, cx: &mut impl Context<Self>) {
+        use coordinator::Request::{Begin, BeginInOrder};
+
+        if let Begin { id, ref branches, .. } | BeginInOrder { id, ref branches, .. } = request {
+            let class = backlog::class_of(branches);
+            let ahead = self.backlog.queue(&class).map_or(0, VecDeque::len);
+            // Waiting callers count against the driver's limit, so one queue must leave some of it to the others.
+            if ahead >= self.config.max_transactions.div_ceil(4) {
+                return Self::refuse(id, cx);
+            }
+            if ahead > 0 || !self.main.has_room_at(&class) {
+                let deadline = cx.now().after(self.config.vote_timeout.min);
+                return self.backlog.push(class, Waiting { id, deadline, transaction: request });
+            }
+        }
+        self.request(Request::Coordinator(request), cx);
+    }
+
+    fn refuse(id: RequestId, cx: &mut impl Context<Self>) {
+        cx.notify(Notice::Coordinator(coordinator::Notice::Refused {
+            id,
+            reason: coordinator::Refusal::Full,
+        }));
+    }
+
     /// Begins the waiting transactions that fit into their windows now, and refuses those that cannot wait.
     fn serve_queues(&mut self, cx: &mut impl Context<Self>) {
-        while let Some(request) = self.backlog.pop_admitted(|node| self.main.has_room_at(node)) {
-            self.request(Request::Coordinator(request), cx);
+        while let Some((_, next)) = self.backlog.pop(|class, _| self.main.has_room_at(class)) {
+            self.request(Request::Coordinator(next.transaction), cx);
             self.deliver_mail(cx);
         }
-        while let Some(id) = self.backlog.pop_refused() {
-            let reason = coordinator::Refusal::Full;
-            cx.notify(Notice::Coordinator(coordinator::Notice::Refused { id, reason }));
+        while let Some((_, late)) = self.backlog.pop(|_, deadline| deadline <= cx.now()) {
+            Self::refuse(late.id, cx);
         }
     }
 
@@ -556,14 +580,9 @@ impl<W: Work, M: Main<W>> Machine for Host<W, M> {
             }
             Input::Timer(Timer::Main(timer)) => self.step_main(Input::Timer(timer), cx),
             Input::Timer(Timer::Local(slot, timer)) => self.step_local(slot, Input::Timer(timer), cx),
-            Input::Request(Request::Coordinator(request)) => {
-                if let Some(admitted) = self.backlog.admit(request, |node| self.main.has_room_at(node)) {
-                    self.request(Request::Coordinator(admitted), cx);
-                }
-            }
+            Input::Request(Request::Coordinator(request)) => self.admit(request, cx),
             Input::Request(request) => self.request(request, cx),
-            Input::Timer(Timer::Tick) => self.backlog.on_tick(),
-            Input::Loaded { .. } => {}
+            Input::Timer(Timer::Tick) | Input::Loaded { .. } => {}
         }
         self.deliver_mail(cx);
         self.serve_queues(cx);
@@ -572,7 +591,7 @@ impl<W: Work, M: Main<W>> Machine for Host<W, M> {
         }
         if ticks {
             cx.notify(Notice::Tick);
-            cx.set_timer(Timer::Tick, self.tick);
+            cx.set_timer(Timer::Tick, self.config.resend_interval);
         }
     }
 }

@@ -31,8 +31,8 @@ pub trait Main<W: Work>:
         self.as_coordinator().is_some_and(|coordinator| coordinator.is_written_off(node))
     }
 
-    fn has_room_at(&self, node: NodeId) -> bool {
-        self.as_coordinator().is_none_or(|coordinator| coordinator.admits(node))
+    fn has_room_at(&self, nodes: &[NodeId]) -> bool {
+        self.as_coordinator().is_none_or(|coordinator| nodes.iter().all(|node| coordinator.admits(*node)))
     }
 
     /// The transactions that will abort when this machine handles `input`, each with the participant whose

@@ -211,7 +211,7 @@ impl<S: Application> Replica<S> {
     fn answer_write(&mut self, key: Key, response: S::Response, cx: &mut impl Context<Self>) {
         let Some(write) = self.finish(key, cx) else { return };
         if self.needs_retry_timer() {
-            self.window.on_success(write.load());
+            self.window.limit.on_success(write.load());
         }
         // The entry is committed, so a majority has it on disk. The answer need not wait for our own fsync.
         cx.notify_immediate(Notice::Applied { id: write.id, response });

@@ -159,7 +159,7 @@ impl<S: Application> Replica<S> {
     /// Makes the next attempt of a request, if one is possible and safe. Under overload, a write is queued
     /// until the congestion window has capacity (see `window.rs`).
     pub(super) fn attempt(&mut self, key: Key, cx: &mut impl Context<Self>) {
-        self.attempt_or_queue(key, self.window.is_limiting(), cx);
+        self.attempt_or_queue(key, self.window.limit.is_limiting(), cx);
     }
 
     /// Sends a queued write, now that the congestion window has capacity for it.
@@ -181,7 +181,7 @@ impl<S: Application> Replica<S> {
     }
 
     fn attempt_or_queue(&mut self, key: Key, must_queue: bool, cx: &mut impl Context<Self>) {
-        if self.window.is_limiting() {
+        if self.window.limit.is_limiting() {
             match self.result_in_session(key) {
                 Some(Ok(response)) => return self.answer(key, |id| Notice::Applied { id, response }, cx),
                 Some(Err(cause)) => return self.fail(key, cause, cx),
@@ -449,7 +449,7 @@ impl<S: Application> Replica<S> {
     /// Whether `Timer::Retry` must run. Pending requests and the congestion window both measure time by its
     /// expiries.
     pub(super) fn needs_retry_timer(&self) -> bool {
-        self.pending.len() > 0 || self.window.is_limiting()
+        self.pending.len() > 0 || self.window.limit.is_limiting()
     }
 
     /// Whether we have a leader, and have applied all entries that we know to be committed, including one of

@@ -23,7 +23,7 @@ use crate::window::{self, Load, Timing};
 /// The limit on the writes that one node has in flight.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::replicated) struct Window {
-    limit: window::Window,
+    pub(super) limit: window::Window,
     /// The writes that have timed out but may still be in flight, and the last probe that was sent before the
     /// latest of them.
     abandoned: Option<(Load, ProbeNumber)>,
@@ -37,10 +37,6 @@ pub(in crate::replicated) struct Window {
 }
 
 impl Window {
-    pub(super) const fn is_limiting(&self) -> bool {
-        self.limit.is_limiting()
-    }
-
     /// Whether writes that have timed out may still be in flight. Only a later probe (see `probe.rs`) shows
     /// when the log has passed them.
     pub(super) const fn has_abandoned(&self) -> bool {
@@ -61,15 +57,11 @@ impl Window {
         }
     }
 
-    pub(super) const fn on_success(&mut self, write: Load) {
-        self.limit.on_success(write);
-    }
-
     /// Called when `request` times out. Its caller stops waiting, but the cluster still has to do the work,
     /// so a write that was sent keeps counting against the window.
     pub(super) fn on_timeout<Q>(&mut self, request: &Pending<Q>, config: &Config) {
         let is_queued = matches!(request.wait(), Wait::Window(_));
-        if !self.is_limiting() || !(is_queued || request.is_under_way()) {
+        if !self.limit.is_limiting() || !(is_queued || request.is_under_way()) {
             return;
         }
         // A very short deadline passes in any queue, so it shows no overload. If it counted, one impatient caller
@@ -133,7 +125,7 @@ impl<S: Application> Replica<S> {
 
     /// The next queued write, if the window has capacity for it.
     pub(in crate::replicated) fn next_in_window(&self) -> Option<Key> {
-        if !self.window.is_limiting() {
+        if !self.window.limit.is_limiting() {
             return None;
         }
         let (wait, key) = self.pending.first(Wait::Window(0), Wait::Window(u32::MAX))?;

@@ -79,15 +79,14 @@ impl PutWindow {
         self.last_admission = now;
     }
 
-    /// The state machine has responded to a write of `bytes`.
-    pub fn on_success(&mut self, bytes: usize, now: Time) {
-        self.advance(now);
-        self.current = self.current.saturating_add(bytes);
-    }
-
-    /// A write has ended without a response, or its caller has dropped it.
-    pub const fn on_failure(&mut self, now: Time) {
-        self.last_failure = Some(now);
+    /// A write of `bytes` has ended, or its caller has dropped it. It has succeeded if the state machine responded.
+    pub fn on_end(&mut self, bytes: usize, has_succeeded: bool, now: Time) {
+        if has_succeeded {
+            self.advance(now);
+            self.current = self.current.saturating_add(bytes);
+        } else {
+            self.last_failure = Some(now);
+        }
     }
 
     fn advance(&mut self, now: Time) {
