@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use oorandom::Rand32;
 use quorate::commit::coordinator::{self, Refusal};
@@ -38,8 +39,12 @@ fn begin(id: u64, nodes: &[NodeId]) -> coordinator::Request<Work> {
 }
 
 /// Steps `machine`, and returns its messages and its notices.
-fn step<M: Machine<Message = Message<Work>>>(machine: &mut M, input: InputOf<M>) -> (Sent, Vec<M::Notice>) {
-    let mut cx = Recorder::new(Time::ZERO, &[]);
+fn step<M: Machine<Message = Message<Work>>>(
+    machine: &mut M,
+    input: InputOf<M>,
+    now: Time,
+) -> (Sent, Vec<M::Notice>) {
+    let mut cx = Recorder::new(now, &[]);
     machine.step(input, &mut cx);
     let mut sent = Vec::new();
     let mut notices = Vec::new();
@@ -56,18 +61,27 @@ fn step<M: Machine<Message = Message<Work>>>(machine: &mut M, input: InputOf<M>)
 struct Bench {
     host: Hosted,
     notices: Vec<Notice<Work>>,
+    now: Time,
 }
 
 impl Bench {
     fn new() -> Self {
+        Self::with(&config())
+    }
+
+    fn with(config: &Arc<Config>) -> Self {
         let catalog = Catalog { store: 1, names: Vec::new() };
-        let host = Host::recover(ME, &config(), catalog, std::iter::empty(), &Image::default()).unwrap();
-        Self { host, notices: Vec::new() }
+        let host = Host::recover(ME, config, catalog, std::iter::empty(), &Image::default()).unwrap();
+        Self { host, notices: Vec::new(), now: Time::ZERO }
     }
 
     /// Begins 10 transactions at `A`. It answers the first in the second period, and the next in the seventh.
     fn congested() -> Self {
-        let mut bench = Self::new();
+        Self::congested_with(&config())
+    }
+
+    fn congested_with(config: &Arc<Config>) -> Self {
+        let mut bench = Self::with(config);
         (1..=10).for_each(|id| assert_eq!(bench.begin(id, &[A]), [id]));
         bench.resend();
         bench.vote(1);
@@ -79,7 +93,7 @@ impl Bench {
 
     /// Returns the numbers of the transactions for which the step sends a prepare.
     fn step(&mut self, input: InputOf<Hosted>) -> Vec<u64> {
-        let (sent, notices) = step(&mut self.host, input);
+        let (sent, notices) = step(&mut self.host, input, self.now);
         self.notices.extend(notices);
         let prepares = sent.into_iter().filter(|(_, message)| matches!(message, Message::Prepare { .. }));
         prepares.map(|(_, message)| message.tx().number).collect()
@@ -156,11 +170,23 @@ fn a_transaction_that_waits_for_a_vote_timeout_is_refused() {
     assert_eq!(bench.notices.last(), Some(&Notice::Unfinished(11)));
     let refused = coordinator::Notice::Refused { id: RequestId(11), reason: Refusal::Full };
     let refused = Notice::Coordinator(refused);
-    for _ in 0..4 {
-        assert!(!bench.notices.contains(&refused));
+    let timeout = config().vote_timeout.min;
+    for waited in [timeout - Duration::from_nanos(1), timeout] {
+        bench.now = Time::ZERO.after(waited);
         assert!(bench.tick().is_empty());
+        assert_eq!(bench.notices.contains(&refused), waited == timeout);
     }
-    assert!(bench.notices.contains(&refused));
+}
+
+#[test]
+fn one_queue_takes_at_most_a_quarter_of_the_transactions() {
+    let mut config = Config::clone(&config());
+    config.max_transactions = 40;
+    let mut bench = Bench::congested_with(&Arc::new(config));
+    bench.notices.clear();
+    (11..=21).for_each(|id| _ = bench.begin(id, &[A]));
+    let refused = coordinator::Notice::Refused { id: RequestId(21), reason: Refusal::Full };
+    assert_eq!(bench.notices, [Notice::Coordinator(refused)]);
 }
 
 #[test]
@@ -194,11 +220,11 @@ fn a_light_load_with_losses_has_the_timers_of_a_plain_coordinator() {
         inputs.extend((now % 125 == 0).then_some(Input::Timer(hidden::coordinator::Timer::Resend)));
         inputs.extend((now % 500 == 0).then_some(Input::Timer(hidden::coordinator::Timer::Votes)));
         if now % 120 == 0 {
-            step(&mut host, Input::Timer(Timer::Tick));
+            step(&mut host, Input::Timer(Timer::Tick), Time::ZERO);
         }
         for input in inputs {
-            let (sent, _) = step(&mut host, for_host(input.clone()));
-            assert!(sent == step(&mut plain, input).0, "the messages differ in step {now}");
+            let (sent, _) = step(&mut host, for_host(input.clone()), Time::ZERO);
+            assert!(sent == step(&mut plain, input, Time::ZERO).0, "the messages differ in step {now}");
             for (from, message) in sent {
                 let message = match message {
                     Message::Prepare { tx, .. } => Message::Vote { tx, vote: Vote::Yes },
