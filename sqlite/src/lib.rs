@@ -108,10 +108,11 @@
 //! - It uses temporary triggers, with the side effects that any trigger has. SQLite may change the rows of a statement
 //!   in another order, and may compute a virtual column that the statement does not need.
 //! - A schema with triggers of its own, or with a cycle of foreign keys that have actions, also gets `BEFORE` triggers.
-//!   SQLite then checks strict types before `NOT NULL`, and computes generated columns while an automatic rowid is still
-//!   -1. Either can fail an insert that succeeds without a trigger. `INSERT .. SELECT *` never copies implicit rowids.
+//!   SQLite then checks strict types before `NOT NULL`, so `OR IGNORE` no longer skips a row that violates both, and the
+//!   statement fails. `INSERT .. SELECT *` never copies implicit rowids.
 //! - In such a schema, it can miss a row that `REPLACE` removes. That happens if the conflict involves an expression,
-//!   a default that is an unquoted word, or a value that SQLite or a trigger fills in later.
+//!   a default that is an unquoted word, or a value that SQLite or a trigger fills in later. It also happens for an
+//!   insert into a table that generates a column from its `INTEGER PRIMARY KEY`.
 //! - Below level 3 of the cluster, it covers only 64 rows of each command, and neither `WITHOUT ROWID` tables
 //!   nor migrations.
 //!

@@ -6,7 +6,7 @@
 //! Otherwise we look the new values of a row up in each unique index, before the row is inserted or updated. If we
 //! find a row that then stays, the digest merely covers one more row, which is the same one on every node. We skip an
 //! index on an expression. The new row has not passed its constraints yet, so the expression could fail, and with it a
-//! valid statement.
+//! valid statement. For the same reason some tables get no lookup before an insert (see `Table::may_compute_from_rowid`).
 
 use std::collections::BTreeSet;
 

@@ -3,13 +3,13 @@
 //! SQLite rolls a failed statement back, except under the conflict policy `FAIL`, and does not say which of the
 //! two it has done. The digest must know, because the rows that a rolled-back statement had reached depend on the
 //! query plan. A count of changes above zero proves that rows were kept, but that count omits the writes of
-//! triggers. So before each row of a statement that may `FAIL`, a trigger of ours raises the *witness*: the
+//! triggers. So for each row of a statement that may `FAIL`, a trigger of ours raises the *witness*: the
 //! counter `syncs` in `quorate_state`, whose value means nothing otherwise. A rollback restores the witness
 //! along with the rows.
 //!
 //! `FAIL` can also stop a statement between the change of a row and our `AFTER` trigger, because the actions of
 //! foreign keys run in between, and a trigger of the child table may `RAISE(FAIL)`. So a parent table then notes
-//! its keys before the change too.
+//! its keys before the change too, unless that could fail an insert (see `Table::may_compute_from_rowid`).
 //!
 //! Both cases need a trigger of the application, so a schema without any pays nothing for them.
 

@@ -6,6 +6,7 @@ use rusqlite::{Connection, params_from_iter};
 use super::failures::{Failures, MAY_FAIL_FUNCTION, raise_witness};
 use super::{Hash, conflicts, quoted};
 use crate::foreign_keys::pragma_rows;
+use crate::guards::tokens;
 
 /// Our triggers call this function with the index of their table, and then the key of a changed row.
 pub(super) const NOTE_FUNCTION: &str = "quorate_note";
@@ -34,6 +35,7 @@ struct Column {
     /// The SQL of the default of a `NOT NULL` column, which `REPLACE` stores instead of a null.
     replacement_for_null: Option<String>,
     is_in_primary_key: bool,
+    is_integer: bool,
     is_virtual: bool,
 }
 
@@ -53,6 +55,7 @@ impl Table {
                 name: row.get("name")?,
                 replacement_for_null: default,
                 is_in_primary_key: row.get("pk")?,
+                is_integer: row.get::<_, String>("type")?.eq_ignore_ascii_case("INTEGER"),
                 is_virtual: row.get::<_, u32>("hidden")? == VIRTUAL_COLUMN,
             })
         })?;
@@ -118,6 +121,7 @@ impl Table {
             create("updated", "AFTER UPDATE", "", &[note("old."), note("new.")])?;
             create("deleted", "AFTER DELETE", "", &[note("old.")])?;
         }
+        let allows_before_insert = !self.may_compute_from_rowid(connection)?;
         if failures.has_triggers {
             let condition = format!("WHEN {MAY_FAIL_FUNCTION}()");
             for (event, rows) in
@@ -127,7 +131,9 @@ impl Table {
                 if failures.may_interrupt(&self.name) {
                     body.extend(rows.iter().copied().map(note));
                 }
-                create(&format!("witness_{event}"), &format!("BEFORE {event}"), &condition, &body)?;
+                // After an insert is early enough for the witness, because any write before it has a witness too.
+                let when = if event == "INSERT" && !allows_before_insert { "AFTER" } else { "BEFORE" };
+                create(&format!("witness_{event}"), &format!("{when} {event}"), &condition, &body)?;
             }
         }
         if !self.has_usable_key() {
@@ -156,10 +162,28 @@ impl Table {
             body.extend(lookup.map(|lookup| format!("{} {lookup}", note(""))));
         }
         if !body.is_empty() {
-            create("inserting", "BEFORE INSERT", &condition, &body)?;
+            if allows_before_insert {
+                create("inserting", "BEFORE INSERT", &condition, &body)?;
+            }
             create("updating", "BEFORE UPDATE", &condition, &body)?;
         }
         Ok(())
+    }
+
+    /// Whether a generated column may use the column that holds the rowid. For a `BEFORE INSERT` trigger, SQLite
+    /// computes such a column while an automatic rowid is still -1. That can fail, and with it a valid insert.
+    fn may_compute_from_rowid(&self, connection: &Connection) -> rusqlite::Result<bool> {
+        let alias = self.columns.iter().find(|it| self.has_rowid && it.is_in_primary_key && it.is_integer);
+        let Some(alias) = alias else { return Ok(false) };
+        let query = "SELECT sql FROM sqlite_schema WHERE type = 'table' AND name = ?";
+        let sql: String = connection.query_row(query, [&self.name], |row| row.get(0))?;
+        // `tokens` splits a name at a quote that it contains, so we look only for the part before that quote.
+        let name = alias.name.split(['"', '`']).next().unwrap_or_default();
+        Ok(generating_tokens(&sql).any(|token| {
+            let unquoted =
+                token.strip_prefix(['"', '`', '[']).and_then(|it| it.strip_suffix(['"', '`', ']']));
+            unquoted.unwrap_or(token).split(['"', '`']).next().is_some_and(|it| it.eq_ignore_ascii_case(name))
+        }))
     }
 
     /// The SQL with which a `BEFORE` trigger reads the value that `REPLACE` is about to store in `column`.
@@ -207,4 +231,19 @@ impl Table {
         hash.add(self.name.as_bytes());
         hash
     }
+}
+
+/// The tokens of the expressions `AS (..)` in a `CREATE TABLE` statement.
+fn generating_tokens(sql: &str) -> impl Iterator<Item = &str> {
+    let mut depth = 0_usize;
+    let mut follows_as = false;
+    tokens(sql).filter(move |token| {
+        match *token {
+            "(" if follows_as || depth > 0 => depth += 1,
+            ")" => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        follows_as = token.eq_ignore_ascii_case("AS");
+        depth > 0
+    })
 }

@@ -17,6 +17,8 @@ fn a_row_that_replace_removes_counts() {
         ("v TEXT UNIQUE", "UPDATE new SET v = 7 WHERE k = 1".into(), "7"),
         ("v NOT NULL DEFAULT 'a' UNIQUE", String::new(), "NULL"),
         ("v, upper AS (upper(v)) UNIQUE", String::new(), "'A'"),
+        ("v UNIQUE, letter AS (v || 'k'), up REFERENCES new (k)", String::new(), "'a'"),
+        ("v UNIQUE CHECK (CAST(v AS TEXT) != k)", String::new(), "'a'"),
         ("v, w DEFAULT 0", index("(w DESC, v COLLATE NOCASE)"), "'A'"),
         ("v, \"true\" DEFAULT 0", index("(v, \"true\")"), "'a'"),
         ("v", index("(v) WHERE new.v != ')' -- a comment"), "'a'"),
@@ -192,10 +194,36 @@ fn an_index_is_not_evaluated_for_a_null_that_a_default_replaces() {
 
 #[test]
 fn a_generated_column_is_not_evaluated_for_an_unassigned_rowid() {
-    assert_same_rows(
-        r#"CREATE TABLE t (k INTEGER PRIMARY KEY, v UNIQUE, color AS ('["red","green"]' ->> ('$[' || (k % 2) || ']')))"#,
+    for key in ["k", "[K]", "\"k\""] {
+        let color = format!(r#"color AS ('["red","green"]' ->> ('$[' || ({key} % 2) || ']'))"#);
+        for columns in [
+            format!("k INTEGER PRIMARY KEY, v UNIQUE, {color}"),
+            format!("{color} STORED, v, k INTEGER PRIMARY KEY"),
+        ] {
+            assert_same_rows_with_a_trigger_too(
+                &format!("CREATE TABLE t ({columns})"),
+                "INSERT INTO t (v) VALUES ('a')",
+            );
+        }
+    }
+}
+
+#[test]
+fn the_name_of_a_rowid_that_generates_a_column_may_contain_a_quote() {
+    assert_same_rows_with_a_trigger_too(
+        r#"CREATE TABLE t ("a""b" INTEGER PRIMARY KEY, v UNIQUE, k AS ('[1,2]' ->> ('$[' || ("a""b" % 2) || ']')))"#,
         "INSERT INTO t (v) VALUES ('a')",
     );
+}
+
+/// The count of changes is zero, because only a trigger of the view has written.
+#[test]
+fn a_row_that_fail_keeps_counts_if_its_rowid_generates_a_column() {
+    let schema = "CREATE TABLE t (k INTEGER PRIMARY KEY, v, next AS (k + 1));
+        CREATE TABLE source (v); INSERT INTO source VALUES (1); CREATE VIEW entrance AS SELECT v FROM t;
+        CREATE TRIGGER enter INSTEAD OF INSERT ON entrance
+        BEGIN INSERT INTO t (v) SELECT v FROM source; SELECT RAISE(FAIL, 'stop'); END";
+    assert!(reveals(schema, "UPDATE source SET v = 2", &careless(&["INSERT INTO entrance VALUES (0)"])));
 }
 
 #[test]
