@@ -1,5 +1,5 @@
-//! The transactions that may not begin yet. The dispatcher queues those that lack a place (see `places.rs`),
-//! and the host those that the congestion window would refuse (see `commit/congestion.rs`).
+//! The transactions that may not begin yet. The dispatcher queues them for `first_scan.rs` and `places.rs`, and
+//! the host queues those that the congestion window would refuse (see `commit/congestion.rs`).
 //!
 //! They hold no locks, and their vote timeout has not started, so we serve them in order of arrival.
 

@@ -129,6 +129,7 @@ impl<W: Work> Dispatcher<W> {
         for (name, owner) in resources {
             let Some(participant) = host.participant(owner.slot) else { continue };
             // The branches from before the restart or leader change are still prepared, so they hold places.
+            // We no longer know their classes, so they count against the share of none.
             let mut places = Places::default();
             for (tx, _) in
                 participant.transactions().filter(|(_, phase)| !matches!(phase, Phase::Finished(_)))

@@ -422,7 +422,8 @@ impl<W: Work, M: Main<W>> Host<W, M> {
         }));
     }
 
-    /// Begins the waiting transactions that fit into their windows now, and refuses those that cannot wait.
+    /// Begins the waiting transactions that fit into their windows now, and refuses those that have waited for
+    /// one `vote_timeout`.
     fn serve_queues(&mut self, cx: &mut impl Context<Self>) {
         while let Some((_, next)) = self.backlog.pop(|class, _| self.main.has_room_at(class)) {
             self.request(Request::Coordinator(next.transaction), cx);
