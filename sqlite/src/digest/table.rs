@@ -55,7 +55,8 @@ impl Table {
                 name: row.get("name")?,
                 replacement_for_null: default,
                 is_in_primary_key: row.get("pk")?,
-                is_integer: row.get::<_, String>("type")?.eq_ignore_ascii_case("INTEGER"),
+                // The name of a type may be invalid UTF-8.
+                is_integer: row.get_ref("type")?.as_bytes()?.eq_ignore_ascii_case(b"INTEGER"),
                 is_virtual: row.get::<_, u32>("hidden")? == VIRTUAL_COLUMN,
             })
         })?;
