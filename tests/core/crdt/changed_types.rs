@@ -100,25 +100,15 @@ fn exchange<Old: Store, New: Store>(old: &mut Network<Old>, new: &mut Network<Ne
     })
 }
 
-/// Writes with one type, and reads with another. Returns the field in the error. Each type takes seconds to compile
-/// with the whole protocol, so only the deep tier tries every pair in [`misread_anywhere`].
+/// Writes with one type, and reads with another: from a saved file, a log, a compacted store, a message and
+/// a transfer in chunks. All must have the same result, which is the field in the error.
 #[track_caller]
 fn misread<Old: Store, New: Store>(ops: &[Old::Op]) -> Option<&'static str> {
-    if crate::tier::IS_DEEP { misread_anywhere::<Old, New>(ops) } else { misread_file::<Old, New>(ops) }
-}
-
-#[track_caller]
-fn misread_file<Old: Store, New: Store>(ops: &[Old::Op]) -> Option<&'static str> {
-    Crdt::<New>::from_saved(&written::<Old>(ops).save().unwrap()).err().map(|error| match error {
-        DecodeError::ChangedType { field } => field,
-        other => panic!("{other}"),
-    })
-}
-
-/// Reads from a saved file, a log, a compacted store, a message and a transfer in chunks. All must have the same result.
-#[track_caller]
-fn misread_anywhere<Old: Store, New: Store>(ops: &[Old::Op]) -> Option<&'static str> {
-    let field = misread_file::<Old, New>(ops);
+    let field =
+        Crdt::<New>::from_saved(&written::<Old>(ops).save().unwrap()).err().map(|error| match error {
+            DecodeError::ChangedType { field } => field,
+            other => panic!("{other}"),
+        });
     for (max_log_entries, max_bytes) in [(100, usize::MAX), (1, 60)] {
         let mut old =
             Network::<Old>::configured(2, max_bytes, |config| config.set_max_log_entries(max_log_entries));
@@ -133,7 +123,7 @@ fn misread_anywhere<Old: Store, New: Store>(ops: &[Old::Op]) -> Option<&'static 
 
 #[test]
 fn a_type_that_would_misread_is_refused() {
-    assert_eq!(misread_anywhere::<GCounter, PnCounter>(&[101]), Some(""));
+    assert_eq!(misread::<GCounter, PnCounter>(&[101]), Some(""));
     assert_eq!(misread::<LwwRegister<u32>, LwwRegister<i32>>(&[1000]), Some(""));
     assert_eq!(misread::<LwwRegister<State>, LwwRegister<Inserted>>(&[State::Done]), Some(""));
     assert_eq!(
@@ -147,10 +137,7 @@ fn a_type_that_would_misread_is_refused() {
 
 #[test]
 fn the_error_names_the_field_of_a_record() {
-    assert_eq!(
-        misread_anywhere::<Document<Post>, Document<SignedPost>>(&[PostOp::Likes(101)]),
-        Some("likes")
-    );
+    assert_eq!(misread::<Document<Post>, Document<SignedPost>>(&[PostOp::Likes(101)]), Some("likes"));
     let insertion = RecordMapOp::Insert(1, vec![PostOp::Title("a".into()), PostOp::Likes(1)]);
     assert_eq!(
         misread::<RecordMap<u8, Document<Post>>, RecordMap<u8, Document<SignedPost>>>(&[insertion]),
@@ -162,7 +149,7 @@ fn the_error_names_the_field_of_a_record() {
 fn the_error_names_a_field_whose_bytes_do_not_decode() {
     let post = [PostOp::Likes(101), PostOp::Title("a".into())];
     assert_eq!(misread::<Document<Post>, Document<TaggedPost>>(&post[..1]), Some("likes"));
-    assert_eq!(misread_anywhere::<Document<Post>, Document<NumberedPost>>(&post[1..]), Some("title"));
+    assert_eq!(misread::<Document<Post>, Document<NumberedPost>>(&post[1..]), Some("title"));
     let blog = [BlogOp::Posts(MapOp::Update(1, PostOp::Title("a".into())))];
     assert_eq!(misread::<Document<Blog>, Document<NumberedBlog>>(&blog), Some("title"));
 
@@ -187,11 +174,8 @@ fn a_field_that_does_not_decode_is_an_error_without_a_check() {
 #[test]
 fn compatible_changes_work_in_both_directions() {
     let post = [PostOp::Likes(1), PostOp::Title("a".into())];
-    assert_eq!(misread_anywhere::<Document<Post>, Document<BarePost>>(&post), None);
-    assert_eq!(
-        misread_anywhere::<Document<BarePost>, Document<Post>>(&[BarePostOp::Title("a".into())]),
-        None
-    );
+    assert_eq!(misread::<Document<Post>, Document<BarePost>>(&post), None);
+    assert_eq!(misread::<Document<BarePost>, Document<Post>>(&[BarePostOp::Title("a".into())]), None);
     let log = [Appended::Done, Appended::Archived].map(ListOp::Push).map(LogOp::States);
     assert_eq!(misread::<Document<Log>, Document<OlderLog>>(&log), None);
     assert_eq!(misread::<LwwRegister<State>, LwwRegister<Appended>>(&[State::Done]), None);
