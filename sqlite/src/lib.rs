@@ -108,8 +108,8 @@
 //! - It uses temporary triggers, with the side effects that any trigger has. SQLite may change the rows of a statement
 //!   in another order, and may compute a virtual column that the statement does not need.
 //! - A schema with triggers of its own, or with a cycle of foreign keys that have actions, also gets `BEFORE` triggers.
-//!   SQLite then checks strict types before `NOT NULL`, so `OR IGNORE` no longer skips a row that violates both, and the
-//!   statement fails. `INSERT .. SELECT *` never copies implicit rowids.
+//!   SQLite then checks strict types before `NOT NULL`, so `INSERT OR IGNORE` fails for a row that violates both,
+//!   instead of skipping it. `INSERT .. SELECT *` never copies implicit rowids.
 //! - In such a schema, it can miss a row that `REPLACE` removes. That happens if the conflict involves an expression,
 //!   a default that is an unquoted word, or a value that SQLite or a trigger fills in later. It also happens for an
 //!   insert into a table that generates a column from its `INTEGER PRIMARY KEY`.

@@ -132,7 +132,8 @@ impl Table {
                 if failures.may_interrupt(&self.name) {
                     body.extend(rows.iter().copied().map(note));
                 }
-                // After an insert is early enough for the witness, because any write before it has a witness too.
+                // An `AFTER INSERT` trigger still raises the witness in time. Whatever the statement has written before
+                // this row has raised it already.
                 let when = if event == "INSERT" && !allows_before_insert { "AFTER" } else { "BEFORE" };
                 create(&format!("witness_{event}"), &format!("{when} {event}"), &condition, &body)?;
             }

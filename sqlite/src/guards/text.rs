@@ -102,7 +102,7 @@ pub(crate) fn tokens(mut rest: &str) -> impl Iterator<Item = &str> {
 }
 
 /// The length of the token or comment at the start of `text`. A string with an escaped (doubled) quote comes
-/// out as two adjacent strings, which makes no difference to our rules.
+/// out as two adjacent strings, which makes no difference to the guards.
 fn first_length(text: &str) -> Option<usize> {
     let until =
         |from: usize, end: &str| text[from..].find(end).map_or(text.len(), |at| from + at + end.len());

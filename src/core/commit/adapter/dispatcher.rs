@@ -129,7 +129,7 @@ impl<W: Work> Dispatcher<W> {
         for (name, owner) in resources {
             let Some(participant) = host.participant(owner.slot) else { continue };
             // The branches from before the restart or leader change are still prepared, so they hold places.
-            // We no longer know their classes, so they count against the share of none.
+            // We do not know their classes, so we give them the empty one, which no new transaction has.
             let mut places = Places::default();
             for (tx, _) in
                 participant.transactions().filter(|(_, phase)| !matches!(phase, Phase::Finished(_)))
@@ -493,7 +493,8 @@ impl<W: Work> Dispatcher<W> {
     ) {
         if let Some(Attached { owner, .. }) = self.attached.get(&slot) {
             let own = ids.iter().flatten().filter_map(|id| owner.transaction(id));
-            // The host checks the number again, and answers with `Notice::Outdated`.
+            // A branch that our store cannot have begun proves that the store is an older copy. The host checks
+            // its number again when we ask for its outcome, and then stops the node with `Notice::Outdated`.
             let proof = self.first_scan.listed(slot, own);
             out.extend(proof.map(|tx| Action::Submit(slot, participant::Request::QueryOutcome { tx })));
             self.admit(out);

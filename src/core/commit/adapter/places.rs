@@ -45,7 +45,7 @@ impl Places {
         self.holders.insert(holder, class);
     }
 
-    /// Returns whether `from` had a place.
+    /// Gives the place of `from` to `to`. Returns whether `from` had one.
     pub(super) fn pass(&mut self, from: Holder, to: Holder) -> bool {
         self.holders.remove(&from).map(|class| self.holders.insert(to, class)).is_some()
     }
