@@ -14,7 +14,10 @@ mod conflicts;
 mod failures;
 mod keys;
 mod sample;
+mod scratch;
 mod table;
+mod text;
+mod triggers;
 
 use rusqlite::Connection;
 use rusqlite::types::ValueRef;

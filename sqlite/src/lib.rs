@@ -110,9 +110,10 @@
 //! - A schema with triggers of its own, or with a cycle of foreign keys that have actions, also gets `BEFORE` triggers.
 //!   SQLite then checks strict types before `NOT NULL`, so `INSERT OR IGNORE` fails for a row that violates both,
 //!   instead of skipping it. `INSERT .. SELECT *` never copies implicit rowids.
-//! - In such a schema, it can miss a row that `REPLACE` removes. That happens if the conflict involves an expression,
-//!   a default that is an unquoted word, or a value that SQLite or a trigger fills in later. It also happens for an
-//!   insert into a table that generates a column from its `INTEGER PRIMARY KEY`.
+//! - In such a schema, an insert that may `REPLACE` reads its whole table if a generated column, or an expression in a
+//!   unique index, uses the `INTEGER PRIMARY KEY`. For a large table, write `ON CONFLICT DO UPDATE` instead.
+//! - SQLite leaves an update undefined if a `BEFORE UPDATE` trigger changes the same row. If such an update also
+//!   replaces another row, the digest may miss that one. Use `AFTER UPDATE`.
 //! - Below level 3 of the cluster, it covers only 64 rows of each command, and neither `WITHOUT ROWID` tables
 //!   nor migrations.
 //!

@@ -6,7 +6,7 @@
 //!
 //! SQLite's update hook reports rowids. It is not called for `WITHOUT ROWID` tables, so those get temporary
 //! triggers, which report the primary key. Other triggers report the former rowid of a row whose rowid changes,
-//! and the rows that `REPLACE` removes (`conflicts.rs`). The pre-update hook would report all of these, but
+//! and the rows that `REPLACE` removes (`triggers.rs`). The pre-update hook would report all of these, but
 //! `rusqlite` offers it only through bindgen, so every user would need libclang to build this package.
 //!
 //! `failures.rs` covers the statements that fail, but keep some of their changes.
@@ -17,10 +17,12 @@ use rusqlite::Connection;
 use rusqlite::functions::FunctionFlags;
 use rusqlite::types::{Null, ValueRef};
 
-use super::conflicts::{allows_recursion, may_replace};
-use super::failures::{Failures, MAY_FAIL_FUNCTION, RAISE_FUNCTION, may_fail, read_witness};
+use super::failures::{MAY_FAIL_FUNCTION, RAISE_FUNCTION, read_witness};
 use super::keys::Keys;
-use super::table::{MAY_REPLACE_FUNCTION, NOTE_FUNCTION, Table};
+use super::scratch::Scratch;
+use super::table::Table;
+use super::text::{may_fail, may_replace};
+use super::triggers::{MAY_REPLACE_FUNCTION, NOTE_FUNCTION, Schema};
 use super::{quoted, table_names};
 use crate::lock;
 
@@ -29,6 +31,7 @@ use crate::lock;
 #[derive(Clone)]
 pub(crate) struct AllRows {
     changes: Arc<Mutex<Changes>>,
+    scratch: Scratch,
     has_predecessor: bool,
 }
 
@@ -39,10 +42,8 @@ struct Changes {
     keys: Keys,
     /// The sum over the rows of this command that we have already read.
     sum: u64,
-    /// Whether a constraint or a trigger may use `REPLACE`, so that any statement can remove rows.
-    schema_may_replace: bool,
+    schema: Schema,
     statement_may_replace: bool,
-    failures: Failures,
     statement_may_fail: bool,
     /// The witness (see `failures.rs`) from before the running statement, if that statement has raised it.
     former_witness: Option<i64>,
@@ -72,7 +73,7 @@ impl AllRows {
             let former = *lock(&shared).former_witness.get_or_insert(arguments.get(0)?);
             Ok(former.wrapping_add(1))
         })?;
-        Ok(Self { changes, has_predecessor })
+        Ok(Self { changes, scratch: Scratch::install(connection, flags)?, has_predecessor })
     }
 
     /// Begins to watch the current tables. Call `unwatch` first.
@@ -83,28 +84,24 @@ impl AllRows {
                 || name.starts_with("quorate_")
                 || (self.has_predecessor && name.eq_ignore_ascii_case("stamp"))
         };
-        let failures = Failures::read(connection)?;
         let names = table_names(connection)?;
-        let is_recursive = allows_recursion(connection, &names, failures.has_triggers)?;
-        connection.pragma_update(None, "recursive_triggers", is_recursive)?;
+        let schema = Schema::read(connection, &names)?;
+        connection.pragma_update(None, "recursive_triggers", schema.is_recursive)?;
         let mut tables = Vec::new();
         for name in names.into_iter().filter(|name| !is_internal(name)) {
             let table = Table::read(connection, name)?;
-            table.create_triggers(connection, tables.len(), &failures, is_recursive)?;
+            schema.create_triggers(connection, &table, tables.len(), &self.scratch)?;
             tables.push(table);
         }
-        let query = "SELECT sql FROM sqlite_schema WHERE type IN ('table', 'trigger')";
-        let schema: Vec<String> =
-            connection.prepare(query)?.query_map([], |row| row.get(0))?.collect::<Result<_, _>>()?;
         let mut changes = lock(&self.changes);
         changes.tables = tables;
-        changes.failures = failures;
-        changes.schema_may_replace = schema.iter().any(|sql| may_replace(sql));
+        changes.schema = schema;
         Ok(())
     }
 
     pub(super) fn unwatch(&self, connection: &Connection) -> rusqlite::Result<()> {
         lock(&self.changes).tables.clear();
+        self.scratch.clear();
         // A migration may create a trigger and fire it, which must not recurse.
         connection.pragma_update(None, "recursive_triggers", false)?;
         // Ask SQLite which triggers exist, because rolling back a migration restores those that we dropped.
@@ -134,8 +131,8 @@ impl AllRows {
     /// Returns how many changes we have noted, for [`end_failed_statement`](Self::end_failed_statement).
     pub(crate) fn begin_statement(&self, sql: &str) -> usize {
         let mut changes = lock(&self.changes);
-        changes.statement_may_replace = changes.schema_may_replace || may_replace(sql);
-        changes.statement_may_fail = changes.failures.schema_may_fail || may_fail(sql);
+        changes.statement_may_replace = may_replace(sql);
+        changes.statement_may_fail = changes.schema.failures.schema_may_fail || may_fail(sql);
         changes.former_witness = None;
         changes.keys.len()
     }
@@ -153,6 +150,13 @@ impl AllRows {
         };
         if is_rolled_back {
             changes.keys.truncate(position);
+            return Ok(());
+        }
+        let Changes { tables, keys, schema, statement_may_replace, .. } = &mut *changes;
+        for (index, table) in tables.iter().enumerate() {
+            if schema.may_fail_unnoticed(table, *statement_may_replace) {
+                keys.push(index, []);
+            }
         }
         Ok(())
     }

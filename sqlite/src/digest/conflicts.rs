@@ -4,15 +4,17 @@
 //! make them recursive where the application cannot notice that, and then learn of every such row.
 //!
 //! Otherwise we look the new values of a row up in each unique index, before the row is inserted or updated. If we
-//! find a row that then stays, the digest merely covers one more row, which is the same one on every node. We skip an
-//! index on an expression. The new row has not passed its constraints yet, so the expression could fail, and with it a
-//! valid statement. For the same reason some tables get no lookup before an insert (see `Table::may_compute_from_rowid`).
+//! find a row that then stays, the digest merely covers one more row, which is the same one on every node. Where no
+//! lookup is possible, `triggers.rs` notes the whole table.
 
 use std::collections::BTreeSet;
 
 use rusqlite::{Connection, OptionalExtension};
 
 use super::quoted;
+use super::scratch::Scratch;
+use super::table::Table;
+use super::text::{condition_of, may_use, terms_of, without_direction};
 use crate::Refusal;
 use crate::foreign_keys::pragma_rows;
 use crate::guards::tokens;
@@ -45,79 +47,124 @@ pub(super) fn allows_recursion(
     }
 }
 
-/// The unique indices of `table`, except that of its own key. A row that conflicts there has the key of the new
-/// row, which we note anyway.
-pub(super) fn unique_indices(
-    connection: &Connection,
-    table: &str,
-    has_rowid: bool,
-) -> rusqlite::Result<Vec<String>> {
-    let names = pragma_rows(connection, "index_list", table, |row| {
-        let is_own_key = !has_rowid && row.get::<_, String>("origin")? == "pk";
-        (row.get("unique")? && !is_own_key).then(|| row.get("name")).transpose()
-    })?;
-    Ok(names.into_iter().flatten().collect())
+/// A unique index.
+pub(super) struct Index {
+    terms: Vec<Term>,
+    /// The condition of a partial index.
+    condition: Option<String>,
 }
 
-/// The `FROM` and `WHERE` clauses that select the row that conflicts in `index`, if we can look it up. `new_value`
-/// gives the SQL for a column of the new row.
-pub(super) fn lookup(
-    connection: &Connection,
-    table: &str,
-    index: &str,
-    new_value: impl Fn(&str) -> String,
-) -> rusqlite::Result<Option<String>> {
-    let terms = pragma_rows(connection, "index_xinfo", index, |row| {
-        let term: (Option<String>, String) = (row.get("name")?, row.get("coll")?);
-        Ok(row.get::<_, bool>("key")?.then_some(term))
-    })?;
-    let mut columns = Vec::new();
-    let mut matches = Vec::new();
-    for (number, (column, collation)) in terms.into_iter().flatten().enumerate() {
-        let Some(column) = column else { return Ok(None) };
-        matches.push(format!("{} COLLATE {} = quorate_{number}", quoted(&column), quoted(&collation)));
-        columns.push(column);
+struct Term {
+    /// `None` for an expression.
+    column: Option<String>,
+    sql: String,
+    collation: String,
+}
+
+impl Index {
+    /// The unique indices of `table`, except that of its own key. A row that conflicts there has the key of the new
+    /// row, which we note anyway.
+    pub(super) fn all_of(connection: &Connection, table: &Table) -> rusqlite::Result<Vec<Self>> {
+        let names = pragma_rows(connection, "index_list", table.name(), |row| {
+            let is_own_key = !table.has_rowid() && row.get::<_, String>("origin")? == "pk";
+            (row.get("unique")? && !is_own_key).then(|| row.get("name")).transpose()
+        })?;
+        names.into_iter().flatten().map(|name: String| Self::read(connection, table, &name)).collect()
     }
-    // SQLite uses a partial index only for a query that repeats its condition, which no pragma shows.
-    let query = "SELECT sql FROM sqlite_schema WHERE type = 'index' AND name = ? AND sql NOT NULL";
-    let sql: Option<String> = connection.query_row(query, [index], |row| row.get(0)).optional()?;
-    matches.extend(sql.as_deref().and_then(condition_of).map(|condition| format!("({condition})")));
 
-    // The new values are in a subquery, because the table itself may be called `new`.
-    let clauses = |value_of: &dyn Fn(&str) -> String| {
-        let values = columns.iter().enumerate();
-        let values: Vec<_> =
-            values.map(|(number, it)| format!("{} AS quorate_{number}", value_of(it))).collect();
-        format!(
-            "FROM (SELECT {} LIMIT 1) CROSS JOIN main.{} WHERE {}",
-            values.join(", "),
-            quoted(table),
-            matches.join(" AND "),
-        )
-    };
-    // A trigger that does not compile would refuse every write to its table. That can happen at one of
-    // SQLite's limits, such as the depth of an expression, so try the lookup first.
-    let is_valid = compiles(connection, &format!("SELECT 1 {}", clauses(&|_| "NULL".into())))?;
-    Ok(is_valid.then(|| clauses(&new_value)))
+    fn read(connection: &Connection, table: &Table, name: &str) -> rusqlite::Result<Self> {
+        // The index of a constraint has no SQL, and neither an expression nor a condition.
+        let query = "SELECT sql FROM sqlite_schema WHERE type = 'index' AND name = ? AND sql NOT NULL";
+        let sql: String =
+            connection.query_row(query, [name], |row| row.get(0)).optional()?.unwrap_or_default();
+        let texts = terms_of(&sql);
+        let keys = pragma_rows(connection, "index_xinfo", name, |row| {
+            let key: (Option<String>, String) = (row.get("name")?, row.get("coll")?);
+            Ok(row.get::<_, bool>("key")?.then_some(key))
+        })?;
+        let mut terms = Vec::new();
+        for (at, (column, collation)) in keys.into_iter().flatten().enumerate() {
+            let sql = match &column {
+                Some(column) => quoted(column),
+                None => expression(connection, table, texts.get(at).copied().unwrap_or_default())?,
+            };
+            terms.push(Term { column, sql, collation });
+        }
+        Ok(Self { terms, condition: condition_of(&sql).map(str::to_owned) })
+    }
+
+    /// Whether an expression of the index may use `column`.
+    pub(super) fn may_compute_from(&self, column: &str) -> bool {
+        self.terms.iter().any(|term| term.column.is_none() && may_use(tokens(&term.sql), column))
+    }
+
+    /// The `FROM` and `WHERE` clauses of queries that together select the row with which the new one conflicts. `None`
+    /// if we cannot look it up.
+    pub(super) fn lookups(
+        &self,
+        connection: &Connection,
+        table: &Table,
+        scratch: &Scratch,
+    ) -> rusqlite::Result<Option<Vec<String>>> {
+        // In a trigger, a generated column is wrong if `REPLACE` will store a default in one of its inputs. In the
+        // scratch database, it is wrong if it depends on whether an input came from a JSON function. So we try both.
+        let is_generated = |term: &Term| term.column.as_ref().is_some_and(|it| table.is_generated(it));
+        let tries_both = table.may_replace_a_null() && self.terms.iter().any(is_generated);
+        let mut lookups = Vec::new();
+        for generates_in_scratch in [false].into_iter().chain(tries_both.then_some(true)) {
+            let values = self.terms.iter().map(|term| match &term.column {
+                Some(column) if !(generates_in_scratch && is_generated(term)) => {
+                    table.new_value(column, scratch)
+                }
+                _ => scratch.call(table, &term.sql),
+            });
+            let values: Option<Vec<_>> = values.collect::<rusqlite::Result<_>>()?;
+            lookups.push(values.map(|it| self.lookup(connection, table, &it)).transpose()?.flatten());
+        }
+        Ok(lookups.into_iter().collect())
+    }
+
+    fn lookup(
+        &self,
+        connection: &Connection,
+        table: &Table,
+        values: &[String],
+    ) -> rusqlite::Result<Option<String>> {
+        let table = quoted(table.name());
+        // SQLite uses a partial index only for a query that repeats its condition. It comes first, because an
+        // expression may fail for a row outside of the index.
+        let mut matches = Vec::from_iter(self.condition.iter().map(|condition| format!("({condition})")));
+        let mut row = Vec::new();
+        for (at, (Term { sql, collation, .. }, value)) in self.terms.iter().zip(values).enumerate() {
+            matches.push(format!("{sql} COLLATE {} = quorate_{at}", quoted(collation)));
+            row.push(format!("{value} AS quorate_{at}"));
+        }
+        // The new values are in a subquery, because the table itself may be called `new`.
+        let clauses = format!(
+            "FROM (SELECT {} LIMIT 1) CROSS JOIN main.{table} WHERE {}",
+            row.join(", "),
+            matches.join(" AND ")
+        );
+        // A trigger that does not compile would refuse every write to its table. That can happen at one of
+        // SQLite's limits, such as the depth of an expression, so try the lookup first.
+        let is_valid =
+            compiles(connection, &format!("SELECT (SELECT 1 {clauses}) FROM main.{table} AS new"))?;
+        Ok(is_valid.then_some(clauses))
+    }
 }
 
-pub(super) fn compiles(connection: &Connection, sql: &str) -> rusqlite::Result<bool> {
+/// The expression in a `term` of an index on `table`. It may end with a comment.
+fn expression(connection: &Connection, table: &Table, term: &str) -> rusqlite::Result<String> {
+    let whole = format!("({term}\n)");
+    let Some(short) = without_direction(term).map(|it| format!("({it}\n)")) else { return Ok(whole) };
+    let is_direction = compiles(connection, &format!("SELECT {short} FROM main.{}", quoted(table.name())))?;
+    Ok(if is_direction { short } else { whole })
+}
+
+fn compiles(connection: &Connection, sql: &str) -> rusqlite::Result<bool> {
     match connection.prepare(sql) {
         Ok(_) => Ok(true),
         Err(error) if Refusal::of_error(&error).is_some() => Ok(false),
         Err(error) => Err(error),
     }
-}
-
-/// Whether `sql` may choose `REPLACE` for a conflict. It is harmless that other uses of the word count too.
-pub(super) fn may_replace(sql: &str) -> bool {
-    tokens(sql).any(|token| token.eq_ignore_ascii_case("REPLACE"))
-}
-
-/// The condition of `CREATE INDEX .. WHERE condition`, without a comment at its end.
-fn condition_of(sql: &str) -> Option<&str> {
-    let offset = |token: &str| token.as_ptr().addr() - sql.as_ptr().addr();
-    let keyword = tokens(sql).find(|token| token.eq_ignore_ascii_case("WHERE"))?;
-    let last = tokens(sql).last()?;
-    sql.get(offset(keyword) + keyword.len()..offset(last) + last.len())
 }

@@ -9,14 +9,15 @@
 //!
 //! `FAIL` can also stop a statement between the change of a row and our `AFTER` trigger, because the actions of
 //! foreign keys run in between, and a trigger of the child table may `RAISE(FAIL)`. So a parent table then notes
-//! its keys before the change too, unless that could fail an insert (see `Table::may_compute_from_rowid`).
+//! its keys before the change too. If that could fail an insert (see `Table::may_generate_from_rowid`), we read the
+//! whole table after a statement that may have stopped in the middle of a `REPLACE`.
 //!
 //! Both cases need a trigger of the application, so a schema without any pays nothing for them.
 
 use rusqlite::Connection;
 
+use super::text::may_fail;
 use crate::foreign_keys::pragma_rows;
-use crate::guards::tokens;
 
 /// Tells our triggers whether the running statement can end with `FAIL`.
 pub(super) const MAY_FAIL_FUNCTION: &str = "quorate_may_fail";
@@ -61,11 +62,6 @@ impl Failures {
     pub(super) fn may_interrupt(&self, table: &str) -> bool {
         self.parents.iter().any(|parent| parent.eq_ignore_ascii_case(table))
     }
-}
-
-/// Whether `sql` may choose `FAIL`. It is harmless that other uses of the word count too.
-pub(super) fn may_fail(sql: &str) -> bool {
-    tokens(sql).any(|token| token.eq_ignore_ascii_case("FAIL"))
 }
 
 /// The statement with which a trigger raises the witness.

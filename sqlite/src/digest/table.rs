@@ -1,29 +1,27 @@
-//! How the digest learns of a change in one table, and how it reads the changed row.
+//! What the digest knows about one table, and how it reads a changed row.
 
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, params_from_iter};
 
-use super::failures::{Failures, MAY_FAIL_FUNCTION, raise_witness};
-use super::{Hash, conflicts, quoted};
+use super::scratch::Scratch;
+use super::text::{generating_tokens, may_use};
+use super::{Hash, quoted};
 use crate::foreign_keys::pragma_rows;
-use crate::guards::tokens;
 
-/// Our triggers call this function with the index of their table, and then the key of a changed row.
-pub(super) const NOTE_FUNCTION: &str = "quorate_note";
-/// Tells our triggers whether the running statement can remove rows by `REPLACE`.
-pub(super) const MAY_REPLACE_FUNCTION: &str = "quorate_may_replace";
 /// A column may have any of these names, and then hides the rowid.
 const ROWID_NAMES: [&str; 3] = ["_rowid_", "rowid", "oid"];
 /// SQLite limits the arguments of a function, and the depth of an expression. This is far below both limits.
 const MAX_KEY_COLUMNS: usize = 100;
-/// The value of `hidden` in `PRAGMA table_xinfo` for a generated column that is not stored.
+/// The value of `hidden` in `PRAGMA table_xinfo` for a generated column that is not stored. It is 0 for an ordinary one.
 const VIRTUAL_COLUMN: u32 = 2;
 
 pub(super) struct Table {
     name: String,
+    /// The `CREATE TABLE` statement.
+    sql: String,
     has_rowid: bool,
     columns: Vec<Column>,
-    /// The quoted columns that identify a row. It is empty if we cannot look a row up, because columns hide the
+    /// The columns that identify a row. It is empty if we cannot look a row up, because columns hide the
     /// rowid or the primary key is too wide. We then read the whole table whenever it changes.
     key: Vec<String>,
     select_all: String,
@@ -32,32 +30,26 @@ pub(super) struct Table {
 
 struct Column {
     name: String,
-    /// The SQL of the default of a `NOT NULL` column, which `REPLACE` stores instead of a null.
-    replacement_for_null: Option<String>,
+    /// Whether the column is `NOT NULL` and has a default, which `REPLACE` stores instead of a null.
+    replaces_null: bool,
     is_in_primary_key: bool,
     is_integer: bool,
+    is_generated: bool,
     is_virtual: bool,
 }
 
 impl Table {
     pub(super) fn read(connection: &Connection, name: String) -> rusqlite::Result<Self> {
         let columns = pragma_rows(connection, "table_xinfo", &name, |row| {
-            let default: Option<String> = if row.get("notnull")? { row.get("dflt_value")? } else { None };
-            // The text may end with a comment. It may also be an unquoted word, which is a string only in the
-            // definition of a column, and which we therefore cannot use.
-            let mut default = default.map(|text| format!("({text}\n)"));
-            if let Some(sql) = &default
-                && !conflicts::compiles(connection, &format!("SELECT {sql}"))?
-            {
-                default = None;
-            }
+            let hidden: u32 = row.get("hidden")?;
             Ok(Column {
                 name: row.get("name")?,
-                replacement_for_null: default,
+                replaces_null: row.get("notnull")? && row.get_ref("dflt_value")? != ValueRef::Null,
                 is_in_primary_key: row.get("pk")?,
                 // The name of a type may be invalid UTF-8.
                 is_integer: row.get_ref("type")?.as_bytes()?.eq_ignore_ascii_case(b"INTEGER"),
-                is_virtual: row.get::<_, u32>("hidden")? == VIRTUAL_COLUMN,
+                is_generated: hidden != 0,
+                is_virtual: hidden == VIRTUAL_COLUMN,
             })
         })?;
         // Given a table, this pragma describes the primary key of a `WITHOUT ROWID` table, and nothing for others.
@@ -85,8 +77,10 @@ impl Table {
         };
         let conditions: Vec<_> = key.iter().map(condition).collect();
         let select_by_key = format!("{select_all} WHERE {}", conditions.join(" AND "));
-        let key = key.iter().map(|(column, _)| quoted(column)).collect();
-        Ok(Self { name, has_rowid, columns, key, select_all, select_by_key })
+        let key = key.into_iter().map(|(column, _)| column).collect();
+        let query = "SELECT sql FROM sqlite_schema WHERE type = 'table' AND name = ?";
+        let sql = connection.query_row(query, [&name], |row| row.get(0))?;
+        Ok(Self { name, sql, has_rowid, columns, key, select_all, select_by_key })
     }
 
     pub(super) fn name(&self) -> &str {
@@ -97,111 +91,67 @@ impl Table {
         !self.key.is_empty()
     }
 
-    /// Lets the table report, under the number `index`, the changes that the update hook misses. SQLite runs
-    /// temporary triggers before the application's, so a `RAISE(IGNORE)` in those cannot skip ours.
-    pub(super) fn create_triggers(
-        &self,
-        connection: &Connection,
-        index: usize,
-        failures: &Failures,
-        is_recursive: bool,
-    ) -> rusqlite::Result<()> {
-        let table = quoted(&self.name);
-        let note = |prefix: &str| {
-            let key: String = self.key.iter().map(|column| format!(", {prefix}{column}")).collect();
-            format!("SELECT {NOTE_FUNCTION}({index}{key})")
-        };
-        let create = |name: &str, event: &str, condition: &str, body: &[String]| {
-            connection.execute_batch(&format!(
-                "CREATE TEMP TRIGGER quorate_{index}_{name} {event} ON main.{table} {condition} BEGIN {}; END",
-                body.join("; ")
-            ))
-        };
-        if !self.has_rowid {
-            create("inserted", "AFTER INSERT", "", &[note("new.")])?;
-            create("updated", "AFTER UPDATE", "", &[note("old."), note("new.")])?;
-            create("deleted", "AFTER DELETE", "", &[note("old.")])?;
-        }
-        let allows_before_insert = !self.may_compute_from_rowid(connection)?;
-        if failures.has_triggers {
-            let condition = format!("WHEN {MAY_FAIL_FUNCTION}()");
-            for (event, rows) in
-                [("INSERT", &["new."][..]), ("UPDATE", &["old.", "new."]), ("DELETE", &["old."])]
-            {
-                let mut body = vec![raise_witness()];
-                if failures.may_interrupt(&self.name) {
-                    body.extend(rows.iter().copied().map(note));
-                }
-                // An `AFTER INSERT` trigger still raises the witness in time. Whatever the statement has written before
-                // this row has raised it already.
-                let when = if event == "INSERT" && !allows_before_insert { "AFTER" } else { "BEFORE" };
-                create(&format!("witness_{event}"), &format!("{when} {event}"), &condition, &body)?;
-            }
-        }
-        if !self.has_usable_key() {
-            return Ok(());
-        }
-        if self.has_rowid {
-            // If an update changes a rowid, the hook reports only the new one.
-            let primary_key =
-                self.columns.iter().filter(|it| it.is_in_primary_key).map(|it| it.name.as_str());
-            let names: Vec<_> = primary_key.take(1).chain(ROWID_NAMES).map(quoted).collect();
-            create("moved", &format!("AFTER UPDATE OF {}", names.join(", ")), "", &[note("old.")])?;
-        }
-        let indices = conflicts::unique_indices(connection, &self.name, self.has_rowid)?;
-        let condition = format!("WHEN {MAY_REPLACE_FUNCTION}()");
-        if is_recursive {
-            // `REPLACE` now runs the triggers for `DELETE`. A table without rowids has one already.
-            if self.has_rowid && !indices.is_empty() {
-                create("deleted", "AFTER DELETE", &condition, &[note("old.")])?;
-            }
-            return Ok(());
-        }
-        let mut body = Vec::new();
-        for index in indices {
-            let lookup = conflicts::lookup(connection, &self.name, &index, |column| self.new_value(column))?;
-            // The key is unqualified, because for a table called `new`, `new.rowid` would mean the trigger's row.
-            body.extend(lookup.map(|lookup| format!("{} {lookup}", note(""))));
-        }
-        if !body.is_empty() {
-            if allows_before_insert {
-                create("inserting", "BEFORE INSERT", &condition, &body)?;
-            }
-            create("updating", "BEFORE UPDATE", &condition, &body)?;
-        }
-        Ok(())
+    pub(super) fn sql(&self) -> &str {
+        &self.sql
+    }
+
+    pub(super) const fn has_rowid(&self) -> bool {
+        self.has_rowid
+    }
+
+    pub(super) fn key(&self) -> &[String] {
+        &self.key
+    }
+
+    /// The quoted columns that are not generated.
+    pub(super) fn written_columns(&self) -> Vec<String> {
+        self.columns.iter().filter(|it| !it.is_generated).map(|it| quoted(&it.name)).collect()
+    }
+
+    pub(super) fn has_generated_columns(&self) -> bool {
+        self.columns.iter().any(|it| it.is_generated)
+    }
+
+    pub(super) fn is_generated(&self, column: &str) -> bool {
+        self.columns.iter().any(|it| it.name == column && it.is_generated)
+    }
+
+    pub(super) fn may_replace_a_null(&self) -> bool {
+        self.columns.iter().any(|it| it.replaces_null)
+    }
+
+    /// The quoted names by which an update may change the rowid.
+    pub(super) fn rowid_names(&self) -> Vec<String> {
+        self.rowid_column().into_iter().chain(ROWID_NAMES).map(quoted).collect()
+    }
+
+    /// The column that may hold the rowid.
+    pub(super) fn rowid_column(&self) -> Option<&str> {
+        let mut key = self.columns.iter().filter(|it| it.is_in_primary_key);
+        key.next()
+            .filter(|it| self.has_rowid && it.is_integer && key.next().is_none())
+            .map(|it| it.name.as_str())
     }
 
     /// Whether a generated column may use the column that holds the rowid. For a `BEFORE INSERT` trigger, SQLite
     /// computes such a column while an automatic rowid is still -1. That can fail, and with it a valid insert.
-    fn may_compute_from_rowid(&self, connection: &Connection) -> rusqlite::Result<bool> {
-        let alias = self.columns.iter().find(|it| self.has_rowid && it.is_in_primary_key && it.is_integer);
-        let Some(alias) = alias else { return Ok(false) };
-        let query = "SELECT sql FROM sqlite_schema WHERE type = 'table' AND name = ?";
-        let sql: String = connection.query_row(query, [&self.name], |row| row.get(0))?;
-        // `tokens` splits a name at a quote that it contains, so we look only for the part before that quote.
-        let name = alias.name.split(['"', '`']).next().unwrap_or_default();
-        Ok(generating_tokens(&sql).any(|token| {
-            let unquoted =
-                token.strip_prefix(['"', '`', '[']).and_then(|it| it.strip_suffix(['"', '`', ']']));
-            unquoted.unwrap_or(token).split(['"', '`']).next().is_some_and(|it| it.eq_ignore_ascii_case(name))
-        }))
+    pub(super) fn may_generate_from_rowid(&self) -> bool {
+        self.rowid_column().is_some_and(|column| may_use(generating_tokens(&self.sql), column))
     }
 
     /// The SQL with which a `BEFORE` trigger reads the value that `REPLACE` is about to store in `column`.
-    fn new_value(&self, column: &str) -> String {
+    pub(super) fn new_value(&self, column: &str, scratch: &Scratch) -> rusqlite::Result<Option<String>> {
         let value = format!("new.{}", quoted(column));
-        let column = self.columns.iter().find(|it| it.name == column);
-        match column.and_then(|it| it.replacement_for_null.as_ref()) {
-            Some(default) => format!("coalesce({value}, {default})"),
-            None => value,
+        if !self.columns.iter().any(|it| it.name == column && it.replaces_null) {
+            return Ok(Some(value));
         }
+        Ok(scratch.call(self, &quoted(column))?.map(|default| format!("coalesce({value}, {default})")))
     }
 
-    /// The hash of the row with this `key`, or of its absence.
+    /// The hash of the row with this `key`, or of its absence. The empty key stands for the whole table.
     pub(super) fn hash_row(&self, connection: &Connection, key: &[ValueRef<'_>]) -> rusqlite::Result<u64> {
         let mut hash = self.seed();
-        if !self.has_usable_key() {
+        if key.is_empty() {
             hash.add(&self.hash_all_rows(connection)?.to_le_bytes());
             return Ok(hash.0);
         }
@@ -233,19 +183,4 @@ impl Table {
         hash.add(self.name.as_bytes());
         hash
     }
-}
-
-/// The tokens of the expressions `AS (..)` in a `CREATE TABLE` statement.
-fn generating_tokens(sql: &str) -> impl Iterator<Item = &str> {
-    let mut depth = 0_usize;
-    let mut follows_as = false;
-    tokens(sql).filter(move |token| {
-        match *token {
-            "(" if follows_as || depth > 0 => depth += 1,
-            ")" => depth = depth.saturating_sub(1),
-            _ => {}
-        }
-        follows_as = token.eq_ignore_ascii_case("AS");
-        depth > 0
-    })
 }

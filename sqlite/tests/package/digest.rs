@@ -31,7 +31,7 @@ pub(crate) fn reveals(schema: &str, corruption: &str, command: &Command) -> bool
     let mut corrupt = healthy.copied();
     Connection::open(corrupt.directory.path().join("sqlite.db")).unwrap().execute_batch(corruption).unwrap();
     assert_eq!(healthy.digest(), corrupt.digest());
-    healthy.apply(command.clone()).unwrap();
+    healthy.apply(command.clone()).expect(schema);
     corrupt.apply(command.clone()).unwrap();
     healthy.digest() != corrupt.digest()
 }

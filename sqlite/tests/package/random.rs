@@ -61,6 +61,8 @@ const MIGRATIONS: &[&str] = &[
     "ALTER TABLE owner RENAME COLUMN c# TO c#",
     "CREATE INDEX i# ON owner (score DESC)",
     "CREATE UNIQUE INDEX i# ON owner (score, name)",
+    "CREATE UNIQUE INDEX i# ON owner (substr(name, 1, #) || score DESC) WHERE id > #",
+    "CREATE UNIQUE INDEX i# ON owner (id % 7, lower(name))",
     "DROP INDEX i#",
     "CREATE TRIGGER t# AFTER UPDATE ON owner BEGIN INSERT INTO audit VALUES (#); END",
     "CREATE VIEW v# AS SELECT * FROM note",

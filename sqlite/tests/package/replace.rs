@@ -12,7 +12,7 @@ const TRIGGER: &str = "CREATE TABLE log (v); CREATE TRIGGER logged AFTER INSERT 
 #[test]
 fn a_row_that_replace_removes_counts() {
     let index = |definition: &str| format!("CREATE UNIQUE INDEX \"i(\" ON new {definition}");
-    let plain = [
+    let cases = [
         ("v UNIQUE", String::new(), "'a'"),
         ("v TEXT UNIQUE", "UPDATE new SET v = 7 WHERE k = 1".into(), "7"),
         ("v NOT NULL DEFAULT 'a' UNIQUE", String::new(), "NULL"),
@@ -22,8 +22,6 @@ fn a_row_that_replace_removes_counts() {
         ("v, w DEFAULT 0", index("(w DESC, v COLLATE NOCASE)"), "'A'"),
         ("v, \"true\" DEFAULT 0", index("(v, \"true\")"), "'a'"),
         ("v", index("(v) WHERE new.v != ')' -- a comment"), "'a'"),
-    ];
-    let computed = [
         ("v NOT NULL DEFAULT a UNIQUE", String::new(), "NULL"),
         ("v NOT NULL DEFAULT 'A'", index("(lower(\"V\"))"), "NULL"),
         ("v NOT NULL DEFAULT 'A', upper AS (upper(v)) STORED UNIQUE", String::new(), "NULL"),
@@ -35,10 +33,14 @@ fn a_row_that_replace_removes_counts() {
             "'A'",
         ),
         ("v, active BOOLEAN DEFAULT 1", index("(lower(v)) WHERE active = '1'"), "'A'"),
+        ("v, desc DEFAULT ''", index("(lower(v) || desc, v || desc desc)"), "'a'"),
+        ("v", index("(v || CAST(x'ff' AS TEXT))"), "'a'"),
+        ("v, n NOT NULL DEFAULT 0", index("(lower(v)) WHERE n IS NOT NULL"), "'A'"),
+        ("v, label AS ('user-' || k)", index("(lower(v))"), "'A'"),
     ];
     let with_trigger =
-        plain.clone().map(|(columns, more, value)| (columns, format!("{more}\n; {TRIGGER}"), value));
-    for (columns, more, value) in plain.into_iter().chain(computed).chain(with_trigger) {
+        cases.clone().map(|(columns, more, value)| (columns, format!("{more}\n; {TRIGGER}"), value));
+    for (columns, more, value) in cases.into_iter().chain(with_trigger) {
         for kind in ["", "WITHOUT ROWID"] {
             let schema = format!(
                 "CREATE TABLE new (k INTEGER PRIMARY KEY, {columns}) {kind};
@@ -70,9 +72,49 @@ fn a_row_that_conflicts_by_an_automatic_rowid_counts() {
              INSERT INTO t (k, v) VALUES (1, 'a'), (3, 'b')"
         );
         let replace = query("REPLACE INTO t (v) VALUES ('a')");
-        assert!(reveals(&schema, "UPDATE t SET v = 'x' WHERE k = 1", &replace), "{schema}");
-        assert!(!reveals(&schema, "", &replace), "{schema}");
+        for schema in [format!("{schema}; {TRIGGER}"), schema] {
+            assert!(reveals(&schema, "UPDATE t SET v = 'x' WHERE k = 1", &replace), "{schema}");
+            assert!(!reveals(&schema, "", &replace), "{schema}");
+        }
     }
+}
+
+/// SQLite computes `[{}]` from the result of `json`, and `["{}"]` from the same text without that origin.
+#[test]
+fn a_row_that_conflicts_in_generated_json_counts() {
+    let schema = format!(
+        "CREATE TABLE t (k INTEGER PRIMARY KEY, v NOT NULL DEFAULT 1, list AS (json_array(v)) STORED UNIQUE);
+         INSERT INTO t (v) VALUES (json('{{}}')); {TRIGGER}"
+    );
+    assert!(reveals(&schema, "UPDATE t SET v = 'x'", &query("REPLACE INTO t (v) VALUES (json('{}'))")));
+}
+
+/// Stops a statement between the removal of row 1 and the insertion of the row that replaces it.
+const FAILING_CASCADE: &str = "CREATE TABLE child (k REFERENCES t ON DELETE CASCADE);
+    CREATE TRIGGER stop AFTER DELETE ON child BEGIN SELECT RAISE(FAIL, 'no'); END;
+    INSERT INTO t (k) VALUES (1); INSERT INTO child VALUES (1)";
+
+#[test]
+fn a_row_that_a_default_key_removes_counts_if_its_cascade_fails() {
+    let schema =
+        format!("CREATE TABLE t (k NOT NULL DEFAULT 1 PRIMARY KEY) WITHOUT ROWID; {FAILING_CASCADE}");
+    let [implicit, explicit] = ["REPLACE INTO t VALUES (NULL)", "DELETE FROM t"]
+        .map(|text| digest_after(&schema, careless(&[text])));
+    assert_eq!(implicit, explicit);
+}
+
+#[test]
+fn a_table_that_generates_from_its_rowid_counts_if_a_cascade_fails() {
+    let schema = format!("CREATE TABLE t (k INTEGER PRIMARY KEY, next AS (k + 1)); {FAILING_CASCADE}");
+    assert!(reveals(&schema, "INSERT INTO t VALUES (2)", &careless(&["REPLACE INTO t VALUES (1)"])));
+}
+
+#[test]
+fn a_parameter_with_a_quote_does_not_hide_replace() {
+    let schema = "CREATE TABLE t (k INTEGER PRIMARY KEY, v UNIQUE); INSERT INTO t VALUES (1, 'a')";
+    let replace =
+        Command::Bound("WITH c AS (SELECT $a(')) REPLACE INTO t VALUES (2, 'a') RETURNING k".into(), 0);
+    assert!(reveals(schema, "UPDATE t SET v = 'x'", &replace));
 }
 
 /// A corrupt row that the command does not change shows whether the whole table was read.
@@ -92,7 +134,24 @@ fn an_ordinary_replace_does_not_read_the_whole_table() {
              INSERT INTO t (k, v) VALUES (1, 'a'), (2, 'b')"
         );
         let replace = query(&format!("REPLACE INTO t (v) VALUES ({value})"));
-        assert!(!reveals(&schema, "UPDATE t SET v = 'x' WHERE k = 2", &replace), "{schema}");
+        let corruption = "UPDATE t SET v = 'x' WHERE k = 2";
+        assert!(!reveals(&schema, corruption, &replace), "{schema}");
+        let schema = format!("{schema}; {TRIGGER}");
+        assert_eq!(reveals(&schema, corruption, &replace), columns.contains("label"), "{schema}");
+    }
+}
+
+#[test]
+fn a_statement_that_cannot_replace_does_not_read_the_whole_table() {
+    let schema = "CREATE TABLE t (k INTEGER PRIMARY KEY, v UNIQUE, label AS ('user-' || k));
+        CREATE TABLE latest (one UNIQUE ON CONFLICT REPLACE, v); INSERT INTO t VALUES (1, 'a'), (2, 'b');
+        CREATE TRIGGER remember AFTER INSERT ON t BEGIN REPLACE INTO latest VALUES (1, new.v); END";
+    for text in [
+        "INSERT INTO t (v) VALUES (replace('c', 'c', 'replaced'))",
+        "INSERT INTO t (v) VALUES ('a') ON CONFLICT DO UPDATE SET v = 'c'",
+        "UPDATE OR REPLACE t SET v = 'c' WHERE k = 1",
+    ] {
+        assert!(!reveals(schema, "UPDATE t SET v = 'x' WHERE k = 2", &query(text)), "{text}");
     }
 }
 
@@ -206,6 +265,23 @@ fn a_generated_column_is_not_evaluated_for_an_unassigned_rowid() {
             );
         }
     }
+}
+
+#[test]
+fn a_generated_column_is_not_evaluated_without_a_column_that_an_update_keeps() {
+    assert_same_rows_with_a_trigger_too(
+        "CREATE TABLE t (k INTEGER PRIMARY KEY, v UNIQUE, text, tidy AS (json(coalesce(text, '{'))));
+         INSERT INTO t VALUES (1, 1, '{}')",
+        "UPDATE t SET v = 3",
+    );
+}
+
+#[test]
+fn the_clock_in_a_row_outside_of_an_index_is_no_violation() {
+    assert_same_rows_with_a_trigger_too(
+        "CREATE TABLE t (k INTEGER PRIMARY KEY, v); CREATE UNIQUE INDEX i ON t (date(v)) WHERE v != 'now'",
+        "REPLACE INTO t VALUES (1, 'now')",
+    );
 }
 
 #[test]
