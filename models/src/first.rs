@@ -2,6 +2,9 @@
 //!
 //! This file is a second root of the modules of `lib.rs`, so the specs and worlds are those of `cargo verify`. A binary compiles only
 //! the code that `main` reaches, whereas the library must compile every spec and simulator.
+//!
+//! This package has no features, so `#[cfg(feature = "raft")]` and the like keep a part of a family out of it. Without the fuzz
+//! targets and the worlds on Raft, it needs neither `arbitrary` nor `wire`, which would make the core's build half as long again.
 #![allow(dead_code, unused_imports, unreachable_pub, reason = "the library uses the rest of these modules")]
 #![allow(unexpected_cfgs, reason = "the modules name features of the library")]
 
@@ -15,9 +18,6 @@ mod support {
     pub(crate) mod staged;
     pub(crate) mod user_search;
     pub(crate) mod waivers;
-}
-mod targets {
-    pub(crate) mod cluster;
 }
 
 use quorate_check::check::{Check, Level, Progress, Protocol, Report, RunOptions};

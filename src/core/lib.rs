@@ -73,7 +73,7 @@ use foundation::serial;
 use foundation::shared;
 #[cfg(any(feature = "commit", feature = "leaderless", all(feature = "raft", feature = "wire")))]
 use foundation::window;
-#[cfg(feature = "wire")]
+#[cfg(feature = "encoding")]
 pub use foundation::wire;
 pub use foundation::{config, durable, either, id, ledger, machine, node, quorum, retryable, time};
 use foundation::{payload, run, versions};

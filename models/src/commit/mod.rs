@@ -21,6 +21,7 @@
 
 mod application;
 mod coverage;
+#[cfg(feature = "commit")]
 pub mod fuzz;
 #[cfg(feature = "generated")]
 pub(crate) mod generated;
@@ -32,6 +33,7 @@ pub mod properties;
 mod recovery;
 mod refinement;
 mod render;
+#[cfg(feature = "commit")]
 mod resources;
 mod simulation;
 mod spec;
@@ -53,6 +55,7 @@ pub use history::{
     ApplicationState, History, Instruction, Leftover, ParticipantHistory, TransactionHistory, WriteOffHistory,
 };
 pub use spec::{CommitSpec, Expect, PlannedTransaction};
+#[cfg(feature = "commit")]
 pub use worlds::protocol;
 
 /// The participants' work. It is empty, because the protocol does not depend on its content.

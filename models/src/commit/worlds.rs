@@ -14,6 +14,7 @@ use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::world::Limits;
 
 /// Two-phase commit with all of its worlds.
+#[cfg(feature = "commit")]
 #[must_use]
 #[cfg_attr(fuzzing, inline)]
 pub fn protocol() -> Protocol {

@@ -23,6 +23,7 @@
 
 mod check;
 mod compactions;
+#[cfg(feature = "crdt")]
 pub mod fuzz;
 #[cfg(feature = "generated")]
 pub(crate) mod generated;

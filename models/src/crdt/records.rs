@@ -2,7 +2,6 @@
 //! same bytes: one knows all fields of the record, and the other, like an older release, knows only one. Both
 //! must always encode to the same bytes.
 
-use arbitrary::Arbitrary;
 use quorate::crdt::{
     AddWinsSet, Crdt, Delta, Document, DotStore, EnableWinsFlag, Fields, GCounter, LwwMap, MapOp, OrMap,
     SetOp,
@@ -16,7 +15,7 @@ use super::types::replica_of;
 use crate::crdt::indexed::{IndexOp, IndexedList};
 
 #[derive(Clone, Debug, Default, PartialEq, Fields)]
-#[fields(op_derive(Arbitrary))]
+#[cfg_attr(feature = "crdt", fields(op_derive(arbitrary::Arbitrary)))]
 pub(super) struct Card {
     open: EnableWinsFlag,
     done: EnableWinsFlag,

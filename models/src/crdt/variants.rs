@@ -18,7 +18,7 @@ macro_rules! release {
         }
 
         #[derive(Clone, Debug, Default, PartialEq, Fields)]
-        #[fields(op_derive(Arbitrary))]
+        #[cfg_attr(feature = "crdt", fields(op_derive(Arbitrary)))]
         pub(super) struct $record {
             state: MvRegister<$state>,
             visited: AddWinsSet<$state>,

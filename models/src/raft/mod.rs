@@ -53,6 +53,7 @@ mod coverage;
 pub mod fates;
 mod features;
 mod foreign;
+#[cfg(feature = "raft")]
 pub mod fuzz;
 mod history;
 mod induction;

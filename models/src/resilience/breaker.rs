@@ -49,6 +49,7 @@
 // | `fuzz.rs` | fuzzing with arbitrary requests |
 
 mod coverage;
+#[cfg(feature = "resilience")]
 pub mod fuzz;
 mod history;
 pub mod liveness;

@@ -23,6 +23,7 @@ mod canonical_log;
 mod canonicalize;
 mod coverage;
 mod deadlines;
+#[cfg(feature = "saga")]
 pub mod fuzz;
 #[cfg(feature = "generated")]
 pub(crate) mod generated;
@@ -49,6 +50,7 @@ pub use application::AllowedRequests;
 pub use history::{History, SagaHistory};
 pub use spec::{Expect, SagaSpec};
 pub use workflow::check::{PlanCheck, SagaView};
+#[cfg(feature = "saga")]
 pub use worlds::protocol;
 
 /// The node of the orchestrator. The services are the nodes after it. The application carries out steps of the

@@ -18,10 +18,12 @@
 pub(super) mod check;
 mod children;
 mod functions;
+#[cfg(feature = "saga")]
 pub mod fuzz;
 // `first.rs` has no features, and does not compile this world.
 #[cfg(feature = "saga")]
 mod gateway;
+#[cfg(feature = "saga")]
 mod on_raft;
 mod plan_history;
 mod plan_spec;
@@ -50,6 +52,7 @@ use quorate_check::world::World;
 use crate::support::waivers;
 
 pub use properties::History;
+#[cfg(feature = "saga")]
 pub(super) use worlds::add_worlds;
 
 /// The name of the only plan, unless the script names another.

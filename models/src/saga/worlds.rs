@@ -12,6 +12,7 @@ use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::world::Limits;
 
 /// The saga protocol with all of its worlds.
+#[cfg(feature = "saga")]
 #[must_use]
 #[cfg_attr(fuzzing, inline)]
 pub fn protocol() -> Protocol {

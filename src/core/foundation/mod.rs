@@ -48,5 +48,9 @@ pub(crate) mod versions;
     allow(dead_code, reason = "transactions do not reorder their queue")
 )]
 pub(crate) mod window;
-#[cfg(feature = "wire")]
+#[cfg(feature = "encoding")]
+#[cfg_attr(
+    not(feature = "wire"),
+    allow(dead_code, unused_imports, reason = "only the machines on the wire need these")
+)]
 pub mod wire;

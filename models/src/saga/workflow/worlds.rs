@@ -10,14 +10,14 @@ use quorate::saga::{StepId, Version};
 use quorate::time::Delay;
 
 use super::functions::FunctionsSpec;
-use super::{BAD_VALUES, NAME, TICK, WorkflowSpec, children, on_raft, scheduling, wrong_clock};
+use super::{BAD_VALUES, NAME, TICK, WorkflowSpec, children, scheduling, wrong_clock};
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::world::Limits;
 
 /// Adds the workflow worlds to `protocol`, which already has the worlds of orchestrators.
+#[cfg(feature = "saga")]
 #[cfg_attr(fuzzing, inline)]
 pub(in crate::saga) fn add_worlds(protocol: Protocol) -> Protocol {
-    #[cfg(feature = "saga")]
     let protocol = protocol.world(
         "gateway",
         "a caller at either of two nodes, and a change of the leader",
@@ -56,7 +56,11 @@ pub(in crate::saga) fn add_worlds(protocol: Protocol) -> Protocol {
         )
         .world("children", "a parent, and a child with a deadline; either is cancelled", children::world)
         .world("wrong-clock", "a clock that is set back during a sleep and a backoff", wrong_clock::world)
-        .world("workflow-on-raft", "a workflow on two replicas, either of which may lead", on_raft::world)
+        .world(
+            "workflow-on-raft",
+            "a workflow on two replicas, either of which may lead",
+            super::on_raft::world,
+        )
         .liveness("workflow-settles", "a workflow that only its own alarms wake", scheduling::settles)
         .liveness("hung-service", "a step that is never answered, beside another", scheduling::hung_service)
         .standard("workflow", "a workflow with all faults and a log that retains its events", general)

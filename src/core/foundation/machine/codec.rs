@@ -28,7 +28,7 @@ impl<M> Codec<M> {
     }
 
     /// The codec of the [wire format](crate::wire).
-    #[cfg(feature = "wire")]
+    #[cfg(feature = "encoding")]
     #[must_use]
     pub fn wire(max_bytes: usize) -> Self
     where

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use arbitrary::{Result as Drawn, Unstructured};
+use arbitrary::{Arbitrary, Result as Drawn, Unstructured};
 use quorate::durable::{ApplyError, DurableState, Image, Record};
 use quorate::id::{CellId, LogId};
 
@@ -15,11 +15,14 @@ type Disk = Image<u16, u16>;
 const IDS: u8 = 3;
 
 /// Applies arbitrary records. The image must have the same content as the reference disk, and refuse the same records.
-/// The rest of `bytes` is then decoded as an image, possibly after a few edits.
+/// The rest of `bytes` is then decoded as an image, possibly after a few edits. Needs the feature `arbitrary` of `quorate`.
 ///
 /// # Errors
 /// The violated property.
-pub fn image(bytes: &[u8]) -> Outcome {
+pub fn image(bytes: &[u8]) -> Outcome
+where
+    for<'a> Disk: Arbitrary<'a>,
+{
     summarised::<Disk, _>("fuzz::image", "the image agrees with a reference", || {
         let mut u = Unstructured::new(bytes);
         let (mut image, mut plain) = (Disk::default(), ReferenceDisk::default());

@@ -5,7 +5,7 @@ mod reference;
 
 use std::time::Duration;
 
-use arbitrary::{Result as Drawn, Unstructured};
+use arbitrary::{Arbitrary, Result as Drawn, Unstructured};
 use quorate::durable::Record;
 use quorate::id::{CellId, LogId, NodeId};
 use quorate::ledger::{Batch, Ledger, LedgerOf, Output, PendingEffect};
@@ -62,11 +62,14 @@ pub fn ledger(bytes: &[u8]) -> Outcome {
 }
 
 /// Decodes a ledger, possibly after a few edits. A decoded ledger must be consistent, so that a driver can continue
-/// with it.
+/// with it. Needs the feature `arbitrary` of `quorate`.
 ///
 /// # Errors
 /// The violated property.
-pub fn ledger_state(bytes: &[u8]) -> Outcome {
+pub fn ledger_state(bytes: &[u8]) -> Outcome
+where
+    for<'a> Ledger<u32, u8, u32, u32, u32>: Arbitrary<'a>,
+{
     summarised::<LedgerOf<Numbered>, _>("fuzz::ledger_state", "a decoded ledger is consistent", || {
         let Some(mut read) = decode_mutated::<LedgerOf<Numbered>>(bytes)? else { return Ok(0) };
         if matches!(read.pending().next(), Some(PendingEffect::Output(_))) {
