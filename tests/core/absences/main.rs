@@ -85,11 +85,14 @@ fn core() -> Vec<Source> {
 fn module(path: &str) -> &str {
     let inside = path.strip_prefix("src/core/").unwrap_or(path);
     let inside = GROUPS.iter().find_map(|group| inside.strip_prefix(group)).unwrap_or(inside);
-    match inside.split(['/', '.']).collect::<Vec<_>>()[..] {
-        ["on_raft", "commit", ..] => "commit_on_raft",
-        ["on_raft", "saga", ..] => "saga_on_raft",
-        [name, ..] => name,
-        [] => inside,
+    let mut names = inside.split(['/', '.']);
+    match names.next().unwrap_or(inside) {
+        "on_raft" => match names.next() {
+            Some("commit") => "commit_on_raft",
+            Some("saga") => "saga_on_raft",
+            _ => "on_raft",
+        },
+        name => name,
     }
 }
 
@@ -172,8 +175,8 @@ fn wrong_imports(source: &Source, paths: &[&str]) -> Vec<String> {
             return false;
         }
         let says_so = format!("_{here}_").contains(&format!("_{name}_")) || LAYERS.contains(&(here, name));
-        let file = paths.iter().find(|path| module(path) == name);
-        says_so || file.is_none_or(|path| path.starts_with(FOUNDATION))
+        says_so
+            || paths.iter().find(|path| module(path) == name).is_none_or(|path| path.starts_with(FOUNDATION))
     };
     let wrong = named(source).into_iter().filter(|at| !allowed(source.text(*at)));
     wrong.map(|at| complaint(source, at, &format!("`{here}` must not depend on it"))).collect()

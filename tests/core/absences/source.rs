@@ -143,7 +143,7 @@ fn skip_or_end(chars: &[char], at: usize) -> Piece {
     let peek = |offset: usize| chars.get(at + offset).copied().unwrap_or('\0');
     let here = peek(0);
     if here.is_whitespace() {
-        return Piece::Nothing(at + 1);
+        return Piece::Nothing(end_of_word(chars, at, char::is_whitespace));
     }
     if here == '/' && peek(1) == '/' {
         return Piece::Nothing(end_of_word(chars, at, |c| c != '\n'));
@@ -151,7 +151,9 @@ fn skip_or_end(chars: &[char], at: usize) -> Piece {
     if here == '/' && peek(1) == '*' {
         return Piece::Nothing(end_of_block_comment(chars, at));
     }
-    if let Some(end) = end_of_string(chars, at) {
+    if matches!(here, '"' | 'b' | 'c' | 'r')
+        && let Some(end) = end_of_string(chars, at)
+    {
         return Piece::String(end);
     }
     if here == '\'' {
@@ -171,7 +173,12 @@ fn is_word(c: char) -> bool {
 }
 
 fn end_of_word(chars: &[char], from: usize, belongs: impl Fn(char) -> bool) -> usize {
-    from + chars[from..].iter().take_while(|c| belongs(**c)).count()
+    // Unoptimised, a loop is several times faster than an iterator, and each character of the repository passes here.
+    let mut at = from;
+    while at < chars.len() && belongs(chars[at]) {
+        at += 1;
+    }
+    at
 }
 
 fn end_of_block_comment(chars: &[char], from: usize) -> usize {

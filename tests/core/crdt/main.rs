@@ -1,10 +1,10 @@
-//! Tests of the replicated data types and the clocks. `cargo verify simulate crdt-generated` has the generated runs.
+//! Tests of the replicated data types and the clocks. `cargo verify simulate crdt-generated` has the generated runs, and
+//! `tests/driver/crdt/changed_types.rs` the changes of a type.
 #![cfg(feature = "crdt")]
 #![allow(missing_docs, unreachable_pub, reason = "a test")]
 
 mod backups;
 mod bare_records;
-mod changed_types;
 mod clients;
 mod clocks;
 mod convergence;

@@ -126,10 +126,15 @@ impl Bench {
     }
 
     pub fn seeded(seed: u32, configure: impl FnOnce(&mut Config)) -> Self {
-        let mut nodes = [1, 2, 3].map(NodeId);
-        let mut config = Config::new(raft::Config::new(ClusterId(1), nodes));
+        let mut config = Config::new(raft::Config::new(ClusterId(1), [1, 2, 3].map(NodeId)));
         config.max_version = 0;
         configure(&mut config);
+        Self::started(seed, &config)
+    }
+
+    /// Not generic, so that it is compiled once instead of for each test.
+    fn started(seed: u32, config: &Config) -> Self {
+        let mut nodes = [1, 2, 3].map(NodeId);
         let mut cluster = Cluster::<Replica<List>>::new(seed);
         for me in nodes {
             let member = Member { me, config: Arc::new(config.clone()) };

@@ -3,6 +3,8 @@
 
 #[cfg(feature = "derive")]
 mod adapter;
+#[cfg(feature = "derive")]
+mod changed_types;
 mod driver;
 #[cfg(feature = "derive")]
 #[path = "../../../models/src/crdt/indexed.rs"]

@@ -1,4 +1,6 @@
 //! After a change of a type, a value reads as it was written, or the field is named in an error.
+//!
+//! These tests need no driver. They compile the protocol for over twenty types, which is too slow for the quick tier.
 
 use std::collections::HashMap;
 use std::fmt::Debug;
