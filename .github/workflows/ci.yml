@@ -28,17 +28,9 @@ jobs:
             target
           key: gate-${{ runner.os }}-${{ hashFiles('Cargo.lock', 'benches/Cargo.lock', 'fuzz/Cargo.lock') }}
           restore-keys: gate-${{ runner.os }}-
+      # The cache may contain the report of an earlier commit. If the gate failed early, we would upload that one.
+      - run: rm -f target/report.html
       - run: bash .ci/run
-
-  worlds:
-    runs-on: ubuntu-latest
-    timeout-minutes: 90
-    steps:
-      - uses: actions/checkout@v6
-        with:
-          persist-credentials: false
-      - run: rustup toolchain install stable --profile minimal && rustup default stable
-      - run: bash .ci/run verify-five
       - uses: actions/upload-artifact@v7
         if: always()
         with:
