@@ -170,7 +170,7 @@ impl Triggers<'_> {
             match index.lookups(connection, table, scratch)? {
                 // The key is unqualified, because for a table called `new`, `new.rowid` would mean the trigger's row.
                 Some(lookups) => {
-                    body.extend(lookups.iter().map(|lookup| format!("{} {lookup}", self.note(""))))
+                    body.extend(lookups.iter().map(|lookup| format!("{} {lookup}", self.note(""))));
                 }
                 None => body.push(self.note_table()),
             }
