@@ -82,6 +82,7 @@
 //!   [version](SqlStateMachine::version_of).
 //! - Rust's clocks, random numbers and hash orders cannot be refused. Versions of SQLite may differ too, for example in the digits of a
 //!   float. The [digest](#the-digest) reports such a divergence.
+//! - Beside an FTS5 table `page`, a table with a name such as `page_content` counts as a part of it, and is read-only.
 //! - A damaged FTS5 index can cause a refusal at one node. SQLite gives it the same error as an index that lacks a deleted row.
 //! - The column that has the name of its FTS5 table is only for `MATCH` and FTS5's functions. Its own value differs between nodes.
 //! - A panic or an endless statement stops every node.
@@ -108,10 +109,11 @@
 //! - It uses temporary triggers, with the side effects that any trigger has. SQLite may change the rows of a statement
 //!   in another order, and may compute a virtual column that the statement does not need.
 //! - A schema with triggers of its own, or with a cycle of foreign keys that have actions, also gets `BEFORE` triggers.
-//!   SQLite then checks strict types before `NOT NULL`, so `INSERT OR IGNORE` fails for a row that violates both,
+//!   SQLite then checks strict types before `NOT NULL`, so `OR IGNORE` fails for a row that violates both,
 //!   instead of skipping it. `INSERT .. SELECT *` never copies implicit rowids.
 //! - In such a schema, an insert that may `REPLACE` reads its whole table if a generated column, or an expression in a
-//!   unique index, uses the `INTEGER PRIMARY KEY`. For a large table, write `ON CONFLICT DO UPDATE` instead.
+//!   unique index, uses the `INTEGER PRIMARY KEY`. So may an insert or an update if the table builds JSON in a generated
+//!   column, and a unique index uses a generated column. For a large table, write `ON CONFLICT DO UPDATE` instead.
 //! - SQLite leaves an update undefined if a `BEFORE UPDATE` trigger changes the same row. If such an update also
 //!   replaces another row, the digest may miss that one. Use `AFTER UPDATE`.
 //! - Below level 3 of the cluster, it covers only 64 rows of each command, and neither `WITHOUT ROWID` tables

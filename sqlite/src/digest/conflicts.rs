@@ -14,7 +14,7 @@ use rusqlite::{Connection, OptionalExtension};
 use super::quoted;
 use super::scratch::Scratch;
 use super::table::Table;
-use super::text::{condition_of, may_use, terms_of, without_direction};
+use super::text::{condition_of, generating_tokens, may_embed_json, may_use, terms_of, without_direction};
 use crate::Refusal;
 use crate::foreign_keys::pragma_rows;
 use crate::guards::tokens;
@@ -98,38 +98,15 @@ impl Index {
         self.terms.iter().any(|term| term.column.is_none() && may_use(tokens(&term.sql), column))
     }
 
-    /// The `FROM` and `WHERE` clauses of queries that together select the row with which the new one conflicts. `None`
-    /// if we cannot look it up.
-    pub(super) fn lookups(
+    /// The `FROM` and `WHERE` clauses that select the row with which the new one conflicts, if we can look it up.
+    pub(super) fn lookup(
         &self,
         connection: &Connection,
         table: &Table,
         scratch: &Scratch,
-    ) -> rusqlite::Result<Option<Vec<String>>> {
-        // In a trigger, a generated column is wrong if `REPLACE` will store a default in one of its inputs. In the
-        // scratch database, it is wrong if it depends on whether an input came from a JSON function. So we try both.
-        let is_generated = |term: &Term| term.column.as_ref().is_some_and(|it| table.is_generated(it));
-        let tries_both = table.may_replace_a_null() && self.terms.iter().any(is_generated);
-        let mut lookups = Vec::new();
-        for generates_in_scratch in [false].into_iter().chain(tries_both.then_some(true)) {
-            let values = self.terms.iter().map(|term| match &term.column {
-                Some(column) if !(generates_in_scratch && is_generated(term)) => {
-                    table.new_value(column, scratch)
-                }
-                _ => scratch.call(table, &term.sql),
-            });
-            let values: Option<Vec<_>> = values.collect::<rusqlite::Result<_>>()?;
-            lookups.push(values.map(|it| self.lookup(connection, table, &it)).transpose()?.flatten());
-        }
-        Ok(lookups.into_iter().collect())
-    }
-
-    fn lookup(
-        &self,
-        connection: &Connection,
-        table: &Table,
-        values: &[String],
     ) -> rusqlite::Result<Option<String>> {
+        let values = self.terms.iter().map(|term| term.new_value(table, scratch));
+        let Some(values) = values.collect::<rusqlite::Result<Option<Vec<_>>>>()? else { return Ok(None) };
         let table = quoted(table.name());
         // SQLite uses a partial index only for a query that repeats its condition. It comes first, because an
         // expression may fail for a row outside of the index.
@@ -150,6 +127,22 @@ impl Index {
         let is_valid =
             compiles(connection, &format!("SELECT (SELECT 1 {clauses}) FROM main.{table} AS new"))?;
         Ok(is_valid.then_some(clauses))
+    }
+}
+
+impl Term {
+    /// The SQL with which a `BEFORE` trigger computes this term for the row that `REPLACE` is about to store.
+    fn new_value(&self, table: &Table, scratch: &Scratch) -> rusqlite::Result<Option<String>> {
+        let uses_generated = table.generated_columns().any(|column| may_use(tokens(&self.sql), column));
+        match &self.column {
+            // In a trigger, a generated column does not yet reflect the defaults that replace nulls.
+            Some(column) if !(uses_generated && table.may_replace_a_null()) => {
+                table.new_value(column, scratch)
+            }
+            // The scratch database gets plain texts, so it would quote those that came from a JSON function.
+            _ if uses_generated && may_embed_json(generating_tokens(table.sql())) => Ok(None),
+            _ => scratch.call(table, &self.sql),
+        }
     }
 }
 

@@ -108,12 +108,8 @@ impl Table {
         self.columns.iter().filter(|it| !it.is_generated).map(|it| quoted(&it.name)).collect()
     }
 
-    pub(super) fn has_generated_columns(&self) -> bool {
-        self.columns.iter().any(|it| it.is_generated)
-    }
-
-    pub(super) fn is_generated(&self, column: &str) -> bool {
-        self.columns.iter().any(|it| it.name == column && it.is_generated)
+    pub(super) fn generated_columns(&self) -> impl Iterator<Item = &str> {
+        self.columns.iter().filter(|it| it.is_generated).map(|it| it.name.as_str())
     }
 
     pub(super) fn may_replace_a_null(&self) -> bool {

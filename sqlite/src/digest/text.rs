@@ -4,24 +4,43 @@ use crate::guards::tokens;
 
 const QUOTES: [char; 3] = ['"', '`', '\''];
 
+/// The JSON functions that treat a text the same whether or not it is the result of another JSON function.
+const JSON_READERS: [&str; 7] =
+    ["json", "jsonb", "json_extract", "jsonb_extract", "json_type", "json_valid", "json_array_length"];
+
 /// Whether `sql` may choose `REPLACE` for a conflict.
 pub(super) fn may_replace(sql: &str) -> bool {
-    may_contain_keyword(sql, b"REPLACE")
+    may_contain(sql, |[before, word, after]| {
+        let is_policy = is_any(before, &["OR", "CONFLICT"]) && after != "(";
+        is_any(word, &["REPLACE"]) && (is_policy || is_any(after, &["INTO"]))
+    })
 }
 
 /// Whether `sql` may choose `FAIL`.
 pub(super) fn may_fail(sql: &str) -> bool {
-    may_contain_keyword(sql, b"FAIL")
+    may_contain(sql, |[_, word, _]| is_any(word, &["FAIL"]))
 }
 
-/// Searches strings and comments too, because `tokens` takes the parameter `$a(')` for the start of a string. A longer
-/// word, or a call such as `replace(..)`, does not count.
-fn may_contain_keyword(sql: &str, keyword: &[u8]) -> bool {
-    let continues = |next: &u8| next.is_ascii_alphanumeric() || matches!(next, b'_' | b'(');
-    sql.as_bytes()
-        .windows(keyword.len() + 1)
-        .filter_map(<[u8]>::split_last)
-        .any(|(next, word)| word.eq_ignore_ascii_case(keyword) && !continues(next))
+/// Whether three tokens in a row may be `wanted`. A parameter such as `$a(')` could hide any of the later ones from us.
+fn may_contain(sql: &str, wanted: impl Fn([&str; 3]) -> bool) -> bool {
+    let is_parameter = |token: &str| token.starts_with(['$', ':', '@', '#']);
+    let mut window = [""; 3];
+    tokens(sql).chain([""]).any(|token| {
+        window = [window[1], window[2], token];
+        wanted(window) || (token == "(" && (is_parameter(window[1]) || is_any(window[0], &[":", "@", "#"])))
+    })
+}
+
+fn is_any(token: &str, words: &[&str]) -> bool {
+    words.iter().any(|word| word.eq_ignore_ascii_case(token))
+}
+
+/// Whether the `tokens` of an expression may call a function that tells the result of a JSON function from an equal text.
+pub(super) fn may_embed_json<'a>(mut tokens: impl Iterator<Item = &'a str>) -> bool {
+    tokens.any(|token| {
+        let name = token.trim_matches(['"', '`', '[', ']']).to_ascii_lowercase();
+        name == "subtype" || (name.starts_with("json") && !is_any(&name, &JSON_READERS))
+    })
 }
 
 /// Whether one of `tokens` may be the table or column `name`.
@@ -57,9 +76,15 @@ pub(super) fn generating_tokens(sql: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// The tokens of the statements in a `CREATE TRIGGER` statement.
-pub(super) fn body_tokens(sql: &str) -> impl Iterator<Item = &str> {
-    tokens(sql).skip_while(|token| !token.eq_ignore_ascii_case("BEGIN"))
+/// The tokens of a `CREATE TRIGGER` statement that follow one of the `keywords`, and so may name a table that it writes.
+pub(super) fn targets<'a>(sql: &'a str, keywords: &'static [&'static str]) -> impl Iterator<Item = &'a str> {
+    let mut previous = "";
+    let body = tokens(sql).skip_while(|token| !is_any(token, &["BEGIN"]));
+    // The table may have the name of its database before it.
+    body.filter(move |token| {
+        let previous = std::mem::replace(&mut previous, token);
+        previous == "." || is_any(previous, keywords)
+    })
 }
 
 /// The terms of `CREATE INDEX .. (term, term)`, each with its `COLLATE` and its direction.

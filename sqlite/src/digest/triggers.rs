@@ -8,13 +8,16 @@ use super::failures::{Failures, MAY_FAIL_FUNCTION, raise_witness};
 use super::quoted;
 use super::scratch::Scratch;
 use super::table::Table;
-use super::text::{body_tokens, may_mention, may_replace};
+use super::text::{may_mention, may_replace, targets};
 
 /// Our triggers call this function with the index of their table, and then the key of a changed row. Without a key,
 /// it notes the whole table.
 pub(super) const NOTE_FUNCTION: &str = "quorate_note";
 /// Tells our triggers whether the text of the running statement may choose `REPLACE`.
 pub(super) const MAY_REPLACE_FUNCTION: &str = "quorate_may_replace";
+/// The keywords that precede the table of an insert, and of an update.
+const INSERTS: &[&str] = &["INTO"];
+const UPDATES: &[&str] = &["UPDATE", "REPLACE", "ABORT", "FAIL", "IGNORE", "ROLLBACK"];
 
 /// What the triggers of one table depend on in the rest of the schema.
 #[derive(Default)]
@@ -38,17 +41,18 @@ impl Schema {
         Ok(Self { failures, is_recursive, replacing_triggers: triggers })
     }
 
-    /// Whether a constraint or a trigger may replace rows of `table`, whatever the running statement says.
-    fn may_replace_in(&self, table: &Table) -> bool {
+    /// Whether a constraint or a trigger may choose `REPLACE` for `table`, whatever the running statement says. Of the
+    /// triggers' statements, only those count that have one of the `keywords` before the table.
+    fn may_replace_in(&self, table: &Table, keywords: &'static [&'static str]) -> bool {
         may_replace(table.sql())
-            || self.replacing_triggers.iter().any(|sql| may_mention(body_tokens(sql), table.name()))
+            || self.replacing_triggers.iter().any(|sql| may_mention(targets(sql, keywords), table.name()))
     }
 
     /// Whether a failed statement may have removed a row of `table` before any of our triggers ran (see `failures.rs`).
     pub(super) fn may_fail_unnoticed(&self, table: &Table, statement_may_replace: bool) -> bool {
         self.failures.may_interrupt(table.name())
             && table.may_generate_from_rowid()
-            && (statement_may_replace || self.may_replace_in(table))
+            && (statement_may_replace || self.may_replace_in(table, INSERTS))
     }
 
     /// Lets `table` report its changes under this `number`.
@@ -98,7 +102,7 @@ impl Triggers<'_> {
         let mut body = body.join("; ");
         // For a `BEFORE UPDATE` trigger, SQLite computes the generated columns with nulls in place of the columns that
         // no trigger reads. That can fail, and with it a valid update, so we read them all.
-        if event == "BEFORE UPDATE" && self.table.has_generated_columns() {
+        if event == "BEFORE UPDATE" && self.table.generated_columns().next().is_some() {
             body += &format!("; SELECT new.{}", self.table.written_columns().join(", new."));
         }
         self.connection.execute_batch(&format!(
@@ -156,26 +160,25 @@ impl Triggers<'_> {
         if indices.is_empty() || (schema.is_recursive && !table.has_rowid()) {
             return Ok(());
         }
-        let condition = if schema.may_replace_in(table) {
-            String::new()
-        } else {
-            format!("WHEN {MAY_REPLACE_FUNCTION}()")
+        let condition = |keywords| {
+            let is_always = schema.may_replace_in(table, keywords);
+            if is_always { String::new() } else { format!("WHEN {MAY_REPLACE_FUNCTION}()") }
         };
         if schema.is_recursive {
-            // `REPLACE` now runs the triggers for `DELETE`. A table without rowids has one already.
-            return self.create("deleted", "AFTER DELETE", &condition, &[self.note("old.")]);
+            // `REPLACE` now runs the triggers for `DELETE`. A table without rowids has one already. The application
+            // has no trigger, so no keyword matters.
+            return self.create("deleted", "AFTER DELETE", &condition(&[]), &[self.note("old.")]);
         }
         let mut body = Vec::new();
         for index in &indices {
-            match index.lookups(connection, table, scratch)? {
-                // The key is unqualified, because for a table called `new`, `new.rowid` would mean the trigger's row.
-                Some(lookups) => {
-                    body.extend(lookups.iter().map(|lookup| format!("{} {lookup}", self.note(""))));
-                }
-                None => body.push(self.note_table()),
-            }
+            // The key is unqualified, because for a table called `new`, `new.rowid` would mean the trigger's row.
+            let lookup = index.lookup(connection, table, scratch)?;
+            body.push(
+                lookup.map_or_else(|| self.note_table(), |lookup| format!("{} {lookup}", self.note(""))),
+            );
         }
-        self.create("updating", "BEFORE UPDATE", &condition, &body)?;
+        self.create("updating", "BEFORE UPDATE", &condition(UPDATES), &body)?;
+        let condition = condition(INSERTS);
         if table.may_generate_from_rowid() {
             return self.create("inserting", "AFTER INSERT", &condition, &[self.note_table()]);
         }

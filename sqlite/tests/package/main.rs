@@ -1,6 +1,7 @@
 //! The package, mostly without a node. `examples/sqlite` runs it on real processes.
 
 mod commands;
+mod coverage;
 mod digest;
 mod export;
 mod fixture;

@@ -82,11 +82,14 @@ fn a_row_that_conflicts_by_an_automatic_rowid_counts() {
 /// SQLite computes `[{}]` from the result of `json`, and `["{}"]` from the same text without that origin.
 #[test]
 fn a_row_that_conflicts_in_generated_json_counts() {
-    let schema = format!(
-        "CREATE TABLE t (k INTEGER PRIMARY KEY, v NOT NULL DEFAULT 1, list AS (json_array(v)) STORED UNIQUE);
-         INSERT INTO t (v) VALUES (json('{{}}')); {TRIGGER}"
-    );
-    assert!(reveals(&schema, "UPDATE t SET v = 'x'", &query("REPLACE INTO t (v) VALUES (json('{}'))")));
+    for (rules, term) in [("", "list"), ("NOT NULL DEFAULT 1", "list"), ("", "lower(list)")] {
+        let schema = format!(
+            "CREATE TABLE t (k INTEGER PRIMARY KEY, v {rules}, list AS (json_array(v)) STORED);
+             CREATE UNIQUE INDEX i ON t ({term}); INSERT INTO t (v) VALUES (json('{{}}')); {TRIGGER}"
+        );
+        let replace = query("REPLACE INTO t (k, v) VALUES (2, json('{}'))");
+        assert!(reveals(&schema, "UPDATE t SET v = 'x'", &replace), "{schema}");
+    }
 }
 
 /// Stops a statement between the removal of row 1 and the insertion of the row that replaces it.
@@ -143,15 +146,36 @@ fn an_ordinary_replace_does_not_read_the_whole_table() {
 
 #[test]
 fn a_statement_that_cannot_replace_does_not_read_the_whole_table() {
-    let schema = "CREATE TABLE t (k INTEGER PRIMARY KEY, v UNIQUE, label AS ('user-' || k));
-        CREATE TABLE latest (one UNIQUE ON CONFLICT REPLACE, v); INSERT INTO t VALUES (1, 'a'), (2, 'b');
-        CREATE TRIGGER remember AFTER INSERT ON t BEGIN REPLACE INTO latest VALUES (1, new.v); END";
+    let schema = "CREATE TABLE t (k INTEGER PRIMARY KEY, v UNIQUE, label AS ('user-' || k), can_replace DEFAULT 'replace');
+        CREATE TABLE latest (name UNIQUE ON CONFLICT REPLACE, v); INSERT INTO t (k, v) VALUES (1, 'a'), (2, 'b');
+        CREATE TRIGGER remember AFTER INSERT ON t BEGIN REPLACE INTO latest VALUES ('t', new.v); END;
+        CREATE TRIGGER touch AFTER UPDATE ON t BEGIN UPDATE t SET can_replace = 0 WHERE k = new.k; END";
     for text in [
-        "INSERT INTO t (v) VALUES (replace('c', 'c', 'replaced'))",
+        "INSERT INTO t (v, can_replace) VALUES (0 OR replace('c', 'c', '1'), 'replace')",
         "INSERT INTO t (v) VALUES ('a') ON CONFLICT DO UPDATE SET v = 'c'",
         "UPDATE OR REPLACE t SET v = 'c' WHERE k = 1",
     ] {
         assert!(!reveals(schema, "UPDATE t SET v = 'x' WHERE k = 2", &query(text)), "{text}");
+    }
+}
+
+/// The policy of a statement overrides those in the triggers that it fires.
+#[test]
+fn a_row_that_a_nested_trigger_replaces_counts() {
+    for write in [
+        "INSERT INTO 't' VALUES (3, 'a')",
+        "UPDATE [T] SET v = 'a' WHERE k = 2",
+        "UPDATE OR IGNORE t SET v = 'a' WHERE k = 2",
+    ] {
+        let schema = format!(
+            "CREATE TABLE t (k INTEGER PRIMARY KEY, v UNIQUE); INSERT INTO t VALUES (1, 'a'), (2, 'b');
+             CREATE TABLE first (v); CREATE TRIGGER one AFTER INSERT ON first BEGIN REPLACE INTO second VALUES (0); END;
+             CREATE TABLE second (v); CREATE TRIGGER two AFTER INSERT ON second BEGIN {write}; END"
+        );
+        assert!(
+            reveals(&schema, "UPDATE t SET v = 'x' WHERE k = 1", &query("INSERT INTO first VALUES (0)")),
+            "{write}"
+        );
     }
 }
 
