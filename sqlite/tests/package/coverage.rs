@@ -113,6 +113,8 @@ const CHOICES: &[(&str, &[&str])] = &[
 ];
 
 type Key = (&'static str, i64);
+/// No row has this key.
+const WHOLE_TABLE: i64 = 0;
 
 #[test]
 fn the_digest_covers_every_row_that_random_statements_change() {
@@ -159,18 +161,21 @@ fn filled(random: &mut Random, pattern: &str) -> String {
     text
 }
 
-/// The sum of the hashes of all changed rows, plus each subset of the other rows.
+/// The sum of the hashes of all changed rows, plus each subset of the other rows. The whole of `t` may stand in for its rows.
 fn allowed_sums(before: &BTreeMap<Key, u64>, after: &BTreeMap<Key, u64>) -> Vec<u64> {
-    let hash = |key: Key| after.get(&key).copied().unwrap_or_else(|| absent(key));
+    let hash = |key: &Key| after.get(key).copied().unwrap_or_else(|| absent(*key));
     let logged = after.keys().copied().filter(|key| key.0 == "log" && !before.contains_key(key));
-    let mut keys: Vec<_> =
-        (1..=6).map(|k| ("t", k)).chain([("child", 1), ("child", 2)]).chain(logged).collect();
-    let changed = keys.extract_if(.., |key| before.get(key) != after.get(key));
-    let mut sums = vec![changed.map(hash).fold(0, u64::wrapping_add)];
-    for hash in keys.into_iter().map(hash) {
-        sums.extend(sums.clone().into_iter().map(|sum| sum.wrapping_add(hash)));
-    }
-    sums
+    let keys: Vec<_> = (1..=6).map(|k| ("t", k)).chain([("child", 1), ("child", 2)]).chain(logged).collect();
+    let sums_with = |whole: Option<u64>| {
+        let is_needed = |key: &&Key| before.get(key) != after.get(key) && (key.0 != "t" || whole.is_none());
+        let (needed, optional): (Vec<_>, Vec<_>) = keys.iter().partition(is_needed);
+        let mut sums = vec![needed.into_iter().map(hash).chain(whole).fold(0, u64::wrapping_add)];
+        for hash in optional.into_iter().map(hash) {
+            sums.extend(sums.clone().into_iter().map(|sum| sum.wrapping_add(hash)));
+        }
+        sums
+    };
+    [sums_with(None), sums_with(Some(after[&("t", WHOLE_TABLE)]))].concat()
 }
 
 fn add(hash: u64, value: ValueRef<'_>) -> u64 {
@@ -188,7 +193,7 @@ fn absent((table, key): Key) -> u64 {
     add(mix(table.as_bytes(), 0), ValueRef::Integer(key))
 }
 
-/// The hash of each row, as the digest of level 3 defines it.
+/// The hash of each row and each table, as the digest of level 3 defines it.
 fn hashes(plain: &Connection) -> BTreeMap<Key, u64> {
     let mut all = BTreeMap::new();
     for table in ["t", "child", "log"] {
@@ -197,13 +202,14 @@ fn hashes(plain: &Connection) -> BTreeMap<Key, u64> {
                 .unwrap();
         let mut query = plain.prepare(&format!("SELECT {} FROM {table}", columns.join(","))).unwrap();
         let mut found = query.query([]).unwrap();
+        let (seed, mut sum) = (mix(table.as_bytes(), 0), 0_u64);
         while let Some(row) = found.next().unwrap() {
-            let key = row.get(0).unwrap();
-            all.insert(
-                (table, key),
-                (0..columns.len()).fold(absent((table, key)), |h, at| add(h, row.get_ref(at).unwrap())),
-            );
+            let hash = |start| (0..columns.len()).fold(start, |hash, at| add(hash, row.get_ref(at).unwrap()));
+            let key = (table, row.get(0).unwrap());
+            all.insert(key, hash(absent(key)));
+            sum = sum.wrapping_add(hash(seed));
         }
+        all.insert((table, WHOLE_TABLE), mix(&sum.to_le_bytes(), seed));
     }
     all
 }
