@@ -35,11 +35,14 @@ fn is_any(token: &str, words: &[&str]) -> bool {
     words.iter().any(|word| word.eq_ignore_ascii_case(token))
 }
 
-/// Whether the `tokens` of an expression may call a function that tells the result of a JSON function from an equal text.
+/// Whether the `tokens` of an expression may call a function such as `json_array`. That embeds an argument which is the
+/// result of another JSON function, but quotes an equal text.
 pub(super) fn may_embed_json<'a>(mut tokens: impl Iterator<Item = &'a str>) -> bool {
+    let mut previous = "";
     tokens.any(|token| {
-        let name = token.trim_matches(['"', '`', '[', ']']).to_ascii_lowercase();
-        name == "subtype" || (name.starts_with("json") && !is_any(&name, &JSON_READERS))
+        let name =
+            std::mem::replace(&mut previous, token).trim_matches(['"', '`', '[', ']']).to_ascii_lowercase();
+        token == "(" && (name == "subtype" || (name.starts_with("json") && !is_any(&name, &JSON_READERS)))
     })
 }
 
@@ -114,8 +117,7 @@ pub(super) fn terms_of(sql: &str) -> Vec<&str> {
 /// `term` without its last word, if that is `ASC` or `DESC`. A column may have such a name too.
 pub(super) fn without_direction(term: &str) -> Option<&str> {
     let last = tokens(term).last()?;
-    (last.eq_ignore_ascii_case("ASC") || last.eq_ignore_ascii_case("DESC"))
-        .then(|| &term[..offset(term, last)])
+    is_any(last, &["ASC", "DESC"]).then(|| &term[..offset(term, last)])
 }
 
 /// The condition of `CREATE INDEX .. WHERE condition`, without a comment at its end.

@@ -127,6 +127,11 @@ fn an_ordinary_replace_does_not_read_the_whole_table() {
         ("v", "(k, v)", "'a'"),
         ("v, kind", "(lower(v)) WHERE kind IS NULL", "'a'"),
         ("v, upper AS (upper(v))", "(upper)", "'a'"),
+        (
+            "v, json_data DEFAULT '{}', name AS (coalesce(json_extract(json_data, '$.name'), v))",
+            "(lower(name))",
+            "'a'",
+        ),
         ("v NOT NULL DEFAULT 'a'", "(v)", "NULL"),
         ("v NOT NULL DEFAULT a", "(lower(v))", "'a'"),
         ("v, folded AS (lower(v)), label AS ('user-' || k)", "(folded)", "'a'"),
