@@ -125,14 +125,14 @@ impl Triggers<'_> {
         self.note_key([])
     }
 
-    /// As `note("new.")`, but in a `BEFORE` trigger.
+    /// Notes the key of the new row in a `BEFORE` trigger, where `REPLACE` has not yet stored defaults instead of nulls.
     fn note_coming_row(&self) -> rusqlite::Result<String> {
         let key = self.table.key().iter().map(|column| self.table.new_value(column, self.scratch));
         let key: Option<Vec<_>> = key.collect::<rusqlite::Result<_>>()?;
         Ok(key.map_or_else(|| self.note_table(), |key| self.note_key(key)))
     }
 
-    /// See `failures.rs`.
+    /// Creates the triggers that show which rows a failed statement has kept (see `failures.rs`).
     fn create_witnesses(&self) -> rusqlite::Result<()> {
         let condition = format!("WHEN {MAY_FAIL_FUNCTION}()");
         let may_interrupt = self.schema.failures.may_interrupt(self.table.name());
@@ -153,7 +153,7 @@ impl Triggers<'_> {
         Ok(())
     }
 
-    /// See `conflicts.rs`.
+    /// Creates the triggers that note the rows which `REPLACE` removes (see `conflicts.rs`).
     fn create_for_replace(&self) -> rusqlite::Result<()> {
         let Self { connection, schema, table, scratch, .. } = *self;
         let indices = Index::all_of(connection, table)?;

@@ -346,7 +346,7 @@ impl<W: Work> Dispatcher<W> {
                 if let Some(lost) = Slot::of(report.participant).and_then(|slot| self.attached.get_mut(&slot))
                 {
                     lost.worker = None;
-                    // The transactions that wait for it go on to the coordinator, which refuses them.
+                    // Without a limit, the queued transactions reach the coordinator, which refuses them.
                     lost.places = Places::default();
                     for (tx, _) in report.transactions.iter() {
                         answer(self.waiters.resource_finished(*tx, lost.owner.slot), out);

@@ -15,7 +15,7 @@ use alloc::collections::BTreeMap;
 use crate::commit::{Nodes, TxId};
 use crate::id::RequestId;
 
-/// A transaction that holds a place, by how far it has come.
+/// A transaction that counts against the limit of a resource. The variants are its stages, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Holder {
     Beginning(RequestId),
@@ -34,7 +34,7 @@ pub(super) struct Places {
 }
 
 impl Places {
-    /// The limit, if it leaves no place for `class`.
+    /// Returns the limit if a transaction of `class` must wait, because its class holds at least as many places as are free.
     pub(super) fn exhausted_for(&self, class: &Nodes) -> Option<usize> {
         let own = self.taken.get(class).copied().unwrap_or(0);
         self.limit.filter(|limit| own >= limit.saturating_sub(self.holders.len()))

@@ -19,7 +19,7 @@ use reference::{ReferenceLedger, ReferenceTimers};
 const ME: NodeId = NodeId(1);
 /// The maximum number of effects in one generated step.
 const EFFECTS_MAX: usize = 6;
-/// The number of timers.
+/// How many different timers the generated effects use.
 const TIMERS: u8 = 6;
 
 /// A dummy machine that only supplies the ledger's types, and is never stepped. Its records and outputs are
