@@ -138,22 +138,26 @@ pub(in crate::driver) fn block_on<F: Future>(future: F) -> F::Output {
 
 /// Blocks this thread until `future` is ready, at most for `timeout`.
 pub(in crate::driver) fn block_for<F: Future>(timeout: Duration, future: F) -> Option<F::Output> {
-    if_simulated!(|process| super::simulated::block_for(&process, timeout, future));
+    let mut future = pin!(future);
+    let mut output = None;
+    block(timeout, &mut |cx| future.as_mut().poll(cx).map(|ready| output = Some(ready)));
+    output
+}
+
+/// The part of `block_for` that need not be compiled again for each type of future.
+fn block(timeout: Duration, poll: &mut dyn FnMut(&mut Context<'_>) -> Poll<()>) {
+    if_simulated!(|process| super::simulated::block(&process, timeout, poll));
     thread_local!(static WAKER: Waker = Unpark::waker());
     let waker = WAKER.try_with(Waker::clone).unwrap_or_else(|_| Unpark::waker());
-    let mut future = pin!(future);
     let mut started = None;
-    loop {
-        if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
-            return Some(output);
-        }
+    while poll(&mut Context::from_waker(&waker)).is_pending() {
         if timeout == Duration::MAX {
             thread::park();
             continue;
         }
         let now = Instant::now();
         match timeout.saturating_sub(now.duration_since(*started.get_or_insert(now))) {
-            Duration::ZERO => return None,
+            Duration::ZERO => return,
             left => thread::park_timeout(left),
         }
     }

@@ -39,7 +39,8 @@ pub(in crate::driver) use self::journal::{Cause, Entry, Record, Topic, TurnMark}
 pub(in crate::driver) use self::network::{Links, Listener};
 pub(in crate::driver) use self::process::{Process, wait_until};
 pub(in crate::driver) use self::scheduler::TaskHandle;
-pub(in crate::driver) use self::thread::{block_for, current, lock_in_turns, yield_now};
+use self::thread::block_for;
+pub(in crate::driver) use self::thread::{block, current, lock_in_turns, yield_now};
 pub(in crate::driver) use self::unwinding::{abandon_if_killed, report_caught, unwind_if_killed};
 pub(in crate::driver) use self::world::{Settings, World};
 

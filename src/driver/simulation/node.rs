@@ -103,17 +103,23 @@ impl<H: Daemon> SimNode<H> {
         place: &Location<'_>,
         call: impl AsyncFnOnce(&H) -> T,
     ) -> Result<T, Down> {
+        let (process, handle) = self.reach(place).await?;
+        let began = self.0.sim.now();
+        let result = process.run(async move { call(&handle).await }).await;
+        log_result(&process, began, result.as_ref().map_or(&Down::Killed, |result| result));
+        result.ok_or(Down::Killed)
+    }
+
+    /// The way of a call from the client to the node's current process.
+    async fn reach(&self, place: &Location<'_>) -> Result<(Arc<Process>, Arc<H>), Down> {
         let sim = self.0.sim;
         sim.delay(CALL_DELAY).await;
         let Some((process, handle)) = self.0.state.read(State::live) else {
             sim.sleep(REFUSAL_DELAY).await;
             return Err(Down::NotRunning);
         };
-        let began = sim.now();
         process.log(Topic::Activity, format!("call at {}:{}", place.file(), place.line()));
-        let result = process.run(async move { call(&handle).await }).await;
-        log_result(&process, began, result.as_ref().map_or(&Down::Killed, |result| result));
-        result.ok_or(Down::Killed)
+        Ok((process, handle))
     }
 
     /// Whether its program has started, and has not ended.

@@ -6,7 +6,7 @@
 
 use core::future::poll_fn;
 use core::pin::Pin;
-use core::task::Poll;
+use core::task::{Context, Poll};
 use core::time::Duration;
 use std::sync::Arc;
 
@@ -39,6 +39,12 @@ pub(in crate::driver) struct Status {
     pub(super) is_dead: bool,
 }
 
+impl Status {
+    fn is_interrupted(&self) -> bool {
+        self.is_paused || self.is_dead
+    }
+}
+
 impl Process {
     pub(in crate::driver) fn start(world: &Arc<World>, host: &Arc<Host>) -> Arc<Self> {
         let process = Self::unlisted(world, host);
@@ -63,7 +69,7 @@ impl Process {
     /// Call this after injecting a fault that may hit the caller's own process. It blocks while that process
     /// is paused, and unwinds if it was killed, so that the caller does not keep running.
     pub(in crate::driver) fn obey_faults(self: &Arc<Self>) {
-        super::block_for(self, Duration::MAX, wait_until(&self.status, |status| !status.is_paused));
+        super::block_for(self, Duration::MAX, self.unpaused());
         super::unwind_if_killed();
     }
 
@@ -142,37 +148,52 @@ impl Process {
     pub(in crate::driver) async fn run<F: Future>(self: &Arc<Self>, future: F) -> Option<F::Output> {
         let mut guest = Guest { process: self, future: Some(Box::pin(future)) };
         while !self.is_dead() {
-            let interrupted = async {
-                wait_until(&self.status, |status| status.is_paused || status.is_dead).await;
-                None
-            };
-            let polled = poll_fn(|cx| {
-                let polled =
-                    guest.future.as_mut().and_then(|future| enter(self, || future.as_mut().poll(cx)));
-                polled.map_or(Poll::Ready(None), |polled| polled.map(Some))
-            });
+            let output = either(self.interruption(), &mut guest).await;
             // A kill is simulated by unwinding, which the driver may catch and turn into an error result.
             // After a real kill nobody would see that result, so discard the output if the process is dead.
-            if let Some(output) = either(interrupted, polled).await.filter(|_| !self.is_dead()) {
-                return Some(output);
+            if output.is_some() && !self.is_dead() {
+                return output;
             }
-            wait_until(&self.status, |status| !status.is_paused).await;
+            self.unpaused().await;
         }
         None
     }
+
+    /// Returns `None` once the process is paused or dead.
+    async fn interruption<T>(&self) -> Option<T> {
+        wait_until(&self.status, Status::is_interrupted).await;
+        None
+    }
+
+    async fn unpaused(&self) {
+        wait_until(&self.status, |status| !status.is_paused).await;
+    }
 }
 
-/// Owns the future of `Process::run`, and drops it inside `process`, so that its destructors also act as part
-/// of that process.
+/// Owns the future of `Process::run`. It polls and drops it inside `process`, so that its destructors also act as
+/// part of that process. The output is `None` if a kill has interrupted a poll.
+///
+/// Each call in a test has a future of its own type. So `enter` takes a `dyn` closure whose result is not
+/// generic, or it would be compiled again for every call.
 struct Guest<'a, F> {
     process: &'a Arc<Process>,
     future: Option<Pin<Box<F>>>,
 }
 
+impl<F: Future> Future for Guest<'_, F> {
+    type Output = Option<F::Output>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let Self { process, future: Some(future) } = self.get_mut() else { return Poll::Ready(None) };
+        let mut output = None;
+        let polled = enter(process, &mut || future.as_mut().poll(cx).map(|ready| output = Some(ready)));
+        if polled == Some(Poll::Pending) { Poll::Pending } else { Poll::Ready(output) }
+    }
+}
+
 impl<F> Drop for Guest<'_, F> {
     fn drop(&mut self) {
-        let future = self.future.take();
-        enter(self.process, || drop(future));
+        enter(self.process, &mut || drop(self.future.take()));
     }
 }
 

@@ -148,18 +148,16 @@ fn poll(world: &World, seat: &Arc<Seat>, turn: Turn) {
 }
 
 /// Blocks this task until `future` is ready, at most for `timeout`.
-pub(in crate::driver) fn block_for<F: Future>(
-    process: &Arc<Process>,
-    timeout: Duration,
-    future: F,
-) -> Option<F::Output> {
+pub(super) fn block_for(process: &Arc<Process>, timeout: Duration, future: impl Future<Output = ()>) {
     let mut future = pin!(future);
-    let mut output = None;
-    block(process, timeout, &mut |cx| future.as_mut().poll(cx).map(|ready| output = Some(ready)));
-    output
+    block(process, timeout, &mut |cx| future.as_mut().poll(cx));
 }
 
-fn block(process: &Arc<Process>, timeout: Duration, poll: &mut dyn FnMut(&mut Context<'_>) -> Poll<()>) {
+pub(in crate::driver) fn block(
+    process: &Arc<Process>,
+    timeout: Duration,
+    poll: &mut dyn FnMut(&mut Context<'_>) -> Poll<()>,
+) {
     let Some(waker) = with_worker(|worker| worker.waker.clone()) else { return };
     let mut sleep = process.sleep(timeout);
     while poll_with(&waker, poll).is_pending()

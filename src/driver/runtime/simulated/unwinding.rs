@@ -94,7 +94,7 @@ fn abandon(conduct: &str) {
 }
 
 /// Runs `work` as a part of `process`. Returns `None` if a kill of that process has interrupted it.
-pub(super) fn enter<R>(process: &Arc<Process>, work: impl FnOnce() -> R) -> Option<R> {
+pub(super) fn enter<R>(process: &Arc<Process>, work: &mut dyn FnMut() -> R) -> Option<R> {
     with_worker(|worker| worker.processes.push(Arc::clone(process)));
     let result = catch_unwind(AssertUnwindSafe(work));
     with_worker(|worker| worker.processes.pop());
