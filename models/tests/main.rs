@@ -4,6 +4,7 @@
 
 mod actors;
 mod breaker;
+mod canonical_logs;
 mod choices;
 mod claim;
 mod cli;

@@ -189,6 +189,17 @@ fn a_target_reaches_every_test_file() {
     );
 }
 
+/// The library of the models has `test = false`, so a unit test in it would never run.
+#[test]
+fn the_models_have_no_unit_test() {
+    let has_test = |file: &PathBuf| {
+        fs::read_to_string(file).expect("the file can be read").lines().any(|line| line.trim() == "#[test]")
+    };
+    let mut files = files_below(&crate::root().join("models/src"));
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "rs") && has_test(file));
+    assert!(files.is_empty(), "move the tests of these files to models/tests: {files:?}");
+}
+
 /// A repository in which a target reaches every test file. Its layout resembles ours.
 const FIXTURE: &[(&str, &str)] = &[
     ("Cargo.toml", "[workspace]\nmembers = ['models', 'tests']\nexclude = ['fuzz']"),
