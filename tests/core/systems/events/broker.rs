@@ -297,7 +297,7 @@ fn large_work_is_spread_over_entries() {
 }
 
 fn golden(name: &str, bytes: Vec<u8>) -> Vec<u8> {
-    let path = format!("{}/../data/golden/broker-{name}.bin", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("{}/../../data/golden/broker-{name}.bin", env!("CARGO_MANIFEST_DIR"));
     if std::env::var_os("QUORATE_BLESS").is_some() && !std::fs::exists(&path).unwrap() {
         std::fs::write(&path, &bytes).unwrap();
     }

@@ -205,7 +205,7 @@ fn no_position_repeats_after_a_restore_of_an_older_backup() {
 
 /// The bytes of `tests/data/golden/events/<name>.bin`, which must equal `written`. `QUORATE_BLESS=1` writes a missing file.
 pub(crate) fn golden(name: &str, written: &[u8]) -> Vec<u8> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../data/golden/events/{name}.bin"));
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../data/golden/events/{name}.bin"));
     if std::env::var_os("QUORATE_BLESS").is_some() && !path.exists() {
         std::fs::write(&path, written).unwrap();
     }

@@ -17,7 +17,7 @@ use crate::pure::{A, B, C, Shards, Texts, founded, key, number};
 
 /// Compares the bytes of `value` with the file, and returns what the file decodes to.
 fn pinned<T: Data>(name: &str, encoding: Encoding, value: &T) -> T {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../data/golden/sharding/{name}.bin"));
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../data/golden/sharding/{name}.bin"));
     let bytes = encoding.encode(value).unwrap();
     if !path.exists() && std::env::var_os("QUORATE_BLESS").is_some() {
         std::fs::write(&path, &bytes).unwrap();

@@ -2,7 +2,7 @@
 //! every load within 5 % of the mean, and move at most 1.2 times a lower bound of what any planner must move.
 //!
 //! ```sh
-//! cargo test --release --test sharding -- --ignored --nocapture a_thousand_nodes
+//! cargo test --release -p quorate-system-tests --test sharding -- --ignored --nocapture a_thousand_nodes
 //! ```
 
 use std::collections::BTreeMap;
