@@ -110,7 +110,7 @@ impl<H: Daemon> SimNode<H> {
         result.ok_or(Down::Killed)
     }
 
-    /// The way of a call from the client to the node's current process.
+    /// Waits until a client's call arrives at the node, and logs it. Returns the node's current process and handle.
     async fn reach(&self, place: &Location<'_>) -> Result<(Arc<Process>, Arc<H>), Down> {
         let sim = self.0.sim;
         sim.delay(CALL_DELAY).await;
