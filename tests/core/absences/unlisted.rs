@@ -195,8 +195,8 @@ fn the_models_have_no_unit_test() {
     let has_test = |file: &PathBuf| {
         fs::read_to_string(file).expect("the file can be read").lines().any(|line| line.trim() == "#[test]")
     };
-    let mut files = files_below(&crate::root().join("models/src"));
-    files.retain(|file| file.extension().is_some_and(|extension| extension == "rs") && has_test(file));
+    let mut files = crate::links::files(&crate::root().join("models/src"), "rs");
+    files.retain(has_test);
     assert!(files.is_empty(), "move the tests of these files to models/tests: {files:?}");
 }
 
