@@ -172,9 +172,6 @@ impl Process {
 
 /// Owns the future of `Process::run`. It polls and drops it inside `process`, so that its destructors also act as
 /// part of that process. The output is `None` if a kill has interrupted a poll.
-///
-/// Each call in a test has a future of its own type. So `enter` takes a `dyn` closure whose result is not
-/// generic, or it would be compiled again for every call.
 struct Guest<'a, F> {
     process: &'a Arc<Process>,
     future: Option<Pin<Box<F>>>,

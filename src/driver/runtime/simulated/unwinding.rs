@@ -23,7 +23,8 @@ use super::{Cause, Process, Topic, World, current, lock};
 /// If a task catches the unwind of a kill this many times, we assume that it always will, and abandon its
 /// thread.
 const CAUGHT_KILLS_MAX: u32 = 1000;
-/// The message with which Rust aborts after a panic during an unwinding.
+/// If a destructor panics while its thread unwinds, Rust aborts the program with this message. `on_panic` looks
+/// for it, so that it can print the seed before the abort discards the test's output.
 const ABORT_MESSAGE: &str = "panic in a destructor during cleanup";
 
 /// The payload with which a thread of a killed process unwinds.
@@ -94,6 +95,9 @@ fn abandon(conduct: &str) {
 }
 
 /// Runs `work` as a part of `process`. Returns `None` if a kill of that process has interrupted it.
+///
+/// `work` is `dyn` to shorten builds. Each call in a test has a future of its own type, so a generic closure
+/// would compile this function again for every call.
 pub(super) fn enter<R>(process: &Arc<Process>, work: &mut dyn FnMut() -> R) -> Option<R> {
     with_worker(|worker| worker.processes.push(Arc::clone(process)));
     let result = catch_unwind(AssertUnwindSafe(work));
