@@ -306,6 +306,7 @@ impl StaterightModel {
     fn is_safe(&self, world: &FoundWorld) -> bool {
         let violated = match self.target {
             Some(property) => self.rules.violates_named(property, &world.world),
+            None if self.watch.is_some() => self.rules.violated(&world.world).is_some(),
             None => self.violates_unnamed(&world.world),
         };
         !(violated && self.note_violation(&self.shortest[0], world))
@@ -384,11 +385,13 @@ impl Model for StaterightModel {
         if self.watch.is_none() {
             self.print_findings(&Withheld::new());
         }
-        let named =
-            self.named.iter().zip(CONDITIONS.as_flattened()).map(|((name, kind), condition)| match kind {
-                Kind::Sometimes => Property::sometimes(name, *condition),
-                Kind::Always | Kind::Eventually => Property::always(name, *condition),
-            });
+        let named = self.named.iter().zip(CONDITIONS.as_flattened());
+        let named = named.filter_map(|((name, kind), condition)| match kind {
+            Kind::Sometimes => Some(Property::sometimes(name, *condition)),
+            // Stateright looks each name up in each state. Our checks replay a violation to name it, so `SAFE` suffices.
+            _ if self.watch.is_some() => None,
+            Kind::Always | Kind::Eventually => Some(Property::always(name, *condition)),
+        });
         named.chain([Property::always(SAFE, Self::is_safe)]).collect()
     }
 }

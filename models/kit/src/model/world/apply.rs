@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate::id::NodeId;
 use quorate::time::Time;
 
-use super::transition::{Cause, Sent, Transition};
+use super::transition::{Canonical, Cause, Sent, Transition};
 use super::{
     Action, ActionOf, Breach, CrashPoint, OBSERVERS_NEVER_PANIC, Refused, Rules, Script, Spent, World,
     node_index,
@@ -137,7 +137,7 @@ impl<S: Spec> Rules<S> {
             Action::Flush(id) => (*id, Some(self.apply_event(next, *id, &Cause::Flush, &Script::new())?)),
             step => self.apply_step(next, step, &[]).map(|(id, passage)| (id, Some(passage)))?,
         };
-        self.canonicalize_node(next, touched);
+        self.canonicalize_node(next, touched, passage.as_deref());
         self.remove_without_effect(next, touched);
         Ok(passage)
     }
@@ -269,18 +269,31 @@ impl<S: Spec> Rules<S> {
     }
 
     /// Applies the spec's `canonicalize` to node `id` and the history. It rewrites ever-growing values, such
-    /// as generation numbers, relative to their current value, which keeps the state space finite.
-    pub(super) fn canonicalize_node(&self, world: &mut World<S>, id: NodeId) {
+    /// as generation numbers, relative to their current value, which keeps the state space finite. If both
+    /// come straight from a `transition`, that keeps the result for the other worlds in which it happens.
+    pub(super) fn canonicalize_node(
+        &self,
+        world: &mut World<S>,
+        id: NodeId,
+        transition: Option<&Transition<S>>,
+    ) {
         if self.is_simulation {
             return;
         }
         let World { nodes, ghost_state, .. } = world;
         let Some(place) = nodes.get_mut(node_index(id)) else { return };
-        if let Some((mut node, history)) = self.spec.canonicalize(id, place, ghost_state) {
+        let rewrite = || -> Option<Canonical<S>> {
+            let (mut node, history) = self.spec.canonicalize(id, place, ghost_state)?;
             node.is_lossless = place.is_lossless;
             node.keeps_send_order = place.keeps_send_order;
-            *place = Arc::new(Frozen::new(node));
-            *ghost_state = Arc::new(GhostState::new(history));
+            Some((Arc::new(Frozen::new(node)), Arc::new(GhostState::new(history))))
+        };
+        let canonical = match transition {
+            Some(transition) => transition.canonical.get_or_init(rewrite).clone(),
+            None => rewrite(),
+        };
+        if let Some(canonical) = canonical {
+            (*place, *ghost_state) = canonical;
         }
     }
 

@@ -302,7 +302,7 @@ impl<S: Spec> Rules<S> {
 
     fn with_canonical_nodes(&self, mut world: World<S>) -> World<S> {
         for id in world.ids() {
-            self.canonicalize_node(&mut world, id);
+            self.canonicalize_node(&mut world, id, None);
         }
         world
     }

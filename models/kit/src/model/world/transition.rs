@@ -1,13 +1,13 @@
 //! Computes the transition of one node in one action, and caches it.
 //!
-//! A node's step is a pure function of the node and the event that it receives. The result of `Spec::observe`
-//! also depends on the history. So each worker thread caches both, keyed by fingerprints, and most actions in
-//! a search are just a lookup. A cached result can be wrong only after a hash collision between nodes,
+//! A node's step is a pure function of the node and the event that it receives. The results of `Spec::observe` and
+//! `Spec::canonicalize` also depend on the history. So each worker thread caches all three, keyed by fingerprints, and
+//! most actions in a search are just a lookup. A cached result can be wrong only after a hash collision between nodes,
 //! messages or histories. The [`Interner`] looks for collisions, and the check fails if it finds one.
 
 use std::borrow::Cow;
 use std::hash::{Hash, Hasher};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use quorate::id::NodeId;
 use quorate::ledger::{Output, OutputOf, PendingEffect};
@@ -167,7 +167,12 @@ pub(crate) struct Transition<S: Spec> {
     pub(super) ghost_state: Arc<GhostState<S::History>>,
     /// The property that was violated.
     pub(super) breach: Option<Breach>,
+    /// What `Spec::canonicalize` makes of the node and the history after the transition.
+    pub(super) canonical: OnceLock<Option<Canonical<S>>>,
 }
+
+/// A node and a history, as `Spec::canonicalize` has rewritten them.
+pub(super) type Canonical<S> = (Arc<Frozen<S>>, Arc<GhostState<<S as Spec>::History>>);
 
 /// The part of a transition that does not depend on the history.
 pub(super) struct CachedStep<S: Spec> {
@@ -413,7 +418,7 @@ impl<S: Spec> Rules<S> {
         // under test in the history, and have a machine only to receive the requests.
         tally.step_facts.has_progress |= !is_same && matches!(cause, Cause::Request(_));
         let ghost_state = if is_same { Arc::clone(past) } else { Arc::new(GhostState::new(history)) };
-        Transition { step, ghost_state, breach }
+        Transition { step, ghost_state, breach, canonical: OnceLock::new() }
     }
 
     /// Records the properties whose premises are met by this event.
