@@ -96,6 +96,11 @@ fn mutants_of(protocol: &Protocol) -> Vec<Mutant> {
 }
 
 pub(crate) fn properties_of(check: &dyn Check) -> BTreeSet<String> {
+    let listed = check.judged_claims(Level::Quick);
+    if !listed.is_empty() {
+        return listed.iter().map(|(name, _)| name.to_string()).collect();
+    }
+    // The other kinds of checks name their properties only in a report.
     let options = RunOptions { threads: 1, max_states: Some(1), ..RunOptions::default() };
     let report = check.run(Level::Quick, &options, &Progress::default());
     report.properties.iter().map(|property| property.name.to_string()).collect()
