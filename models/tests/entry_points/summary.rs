@@ -4,6 +4,7 @@ use std::{env, fs, thread};
 
 use quorate_check::check::{Check, Progress, RunOptions};
 use quorate_check::prelude::*;
+use quorate_check::stateright::{Checker as _, Model as _};
 use quorate_check::world::Rules;
 use quorate_check::{
     assert_all_hold, assert_all_hold_with_stateright, assert_walks_hold, explore, fuzz, liveness,
@@ -182,4 +183,10 @@ fn stateright_tells_properties_of_one_name_apart() {
     assert_eq!(verdict(2), None);
     assert!(verdict(1).unwrap().starts_with("NEVER REACHED: the claim"));
     assert!(verdict(5).unwrap().starts_with("VIOLATED: the claim"));
+
+    // Only a model that the user runs has the invariant under its own name.
+    let model = explore::StaterightModel::new(Rules::new(Sketch::Namesakes, requests(2)));
+    let checker = model.with_named_properties().checker().spawn_bfs().join();
+    let found = ["the claim", "the claim (2)", "the claim (3)"].map(|name| checker.discovery(name).is_some());
+    assert_eq!(found, [false, true, true]);
 }

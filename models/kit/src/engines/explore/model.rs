@@ -160,7 +160,7 @@ struct Seen {
 pub struct StaterightModel {
     rules: Arc<dyn AnyRules>,
     /// The properties that are registered with stateright under their own names: at most the first 128. All
-    /// others are folded into `SAFE`.
+    /// others are folded into `SAFE`. With a `watch`, so are the invariants among these.
     named: Vec<(&'static str, Kind)>,
     /// If set, only violations of this property count.
     target: Option<&'static str>,
@@ -388,7 +388,8 @@ impl Model for StaterightModel {
         let named = self.named.iter().zip(CONDITIONS.as_flattened());
         let named = named.filter_map(|((name, kind), condition)| match kind {
             Kind::Sometimes => Some(Property::sometimes(name, *condition)),
-            // Stateright looks each name up in each state. Our checks replay a violation to name it, so `SAFE` suffices.
+            // Stateright looks up each name in each state, which takes time. Our own checks learn the name of
+            // a violated property from a replay, so `SAFE` is enough for them.
             _ if self.watch.is_some() => None,
             Kind::Always | Kind::Eventually => Some(Property::always(name, *condition)),
         });

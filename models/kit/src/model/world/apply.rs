@@ -269,8 +269,10 @@ impl<S: Spec> Rules<S> {
     }
 
     /// Applies the spec's `canonicalize` to node `id` and the history. It rewrites ever-growing values, such
-    /// as generation numbers, relative to their current value, which keeps the state space finite. If both
-    /// come straight from a `transition`, that keeps the result for the other worlds in which it happens.
+    /// as generation numbers, relative to their current value, which keeps the state space finite.
+    ///
+    /// If the node and the history are the result of `transition`, we cache their canonical form there. Other
+    /// worlds that take the same transition then reuse it.
     pub(super) fn canonicalize_node(
         &self,
         world: &mut World<S>,

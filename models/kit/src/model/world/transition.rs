@@ -1,9 +1,10 @@
 //! Computes the transition of one node in one action, and caches it.
 //!
-//! A node's step is a pure function of the node and the event that it receives. The results of `Spec::observe` and
-//! `Spec::canonicalize` also depend on the history. So each worker thread caches all three, keyed by fingerprints, and
-//! most actions in a search are just a lookup. A cached result can be wrong only after a hash collision between nodes,
-//! messages or histories. The [`Interner`] looks for collisions, and the check fails if it finds one.
+//! A node's step is a pure function of the node and the event that it receives. The results of
+//! `Spec::observe` and `Spec::canonicalize` also depend on the history. So each worker thread caches all
+//! three, keyed by fingerprints, and most actions in a search are just a lookup. A cached result can be wrong
+//! only after a hash collision between nodes, messages or histories. The [`Interner`] looks for collisions,
+//! and the check fails if it finds one.
 
 use std::borrow::Cow;
 use std::hash::{Hash, Hasher};
