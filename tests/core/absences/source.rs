@@ -1,6 +1,8 @@
 //! A minimal tokenizer for Rust. It drops comments and literals, so that the rules see only code.
 
+use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::{Arc, Mutex, OnceLock};
 use std::{fs, io};
 
 /// A file of the repository.
@@ -8,7 +10,7 @@ pub struct Source {
     /// The path relative to the root, separated by `/`.
     pub path: String,
     pub lines: usize,
-    pub tokens: Vec<Token>,
+    pub tokens: Arc<[Token]>,
 }
 
 /// An identifier, a lifetime (with its `'`), a number, `::`, or one character of punctuation.
@@ -22,7 +24,7 @@ pub struct Token {
 
 impl Source {
     pub fn new(path: &str, text: &str) -> Self {
-        Self { path: path.to_owned(), lines: text.lines().count(), tokens: tokens(text) }
+        Self { path: path.to_owned(), lines: text.lines().count(), tokens: shared_tokens(text) }
     }
 
     /// The token at `at`, or an empty string.
@@ -63,7 +65,7 @@ impl Source {
                 at += 1;
             }
         }
-        Self { path: self.path.clone(), lines: self.lines, tokens }
+        Self { path: self.path.clone(), lines: self.lines, tokens: tokens.into() }
     }
 
     /// The end of the item that starts at `at`: its `;`, or the `}` of its body.
@@ -100,6 +102,15 @@ pub fn read(root: &Path, dir: &str) -> io::Result<Vec<Source>> {
     }
     found.sort_by(|a, b| a.path.cmp(&b.path));
     Ok(found)
+}
+
+/// Many rules read the same files, side by side. This splits each text only once.
+fn shared_tokens(text: &str) -> Arc<[Token]> {
+    type Slot = Arc<OnceLock<Arc<[Token]>>>;
+    static SLOTS: Mutex<BTreeMap<String, Slot>> = Mutex::new(BTreeMap::new());
+    let slot =
+        Arc::clone(SLOTS.lock().expect("nothing panics under the lock").entry(text.to_owned()).or_default());
+    Arc::clone(slot.get_or_init(|| tokens(text).into()))
 }
 
 fn tokens(text: &str) -> Vec<Token> {
@@ -248,6 +259,6 @@ let e = '"'; let f = '\''; let g = b'\\'; fn x<'a>(y: &'static str) { z::w }
 fn the_tests_of_a_file_can_be_left_out() {
     let source =
         Source::new("a.rs", "fn a() {} #[cfg(test)] #[path = \"x\"] mod tests { fn b() { c[1] } } fn d() {}");
-    let words: Vec<_> = source.without_tests().tokens.into_iter().map(|token| token.text).collect();
+    let words: Vec<_> = source.without_tests().tokens.iter().map(|token| token.text.clone()).collect();
     assert_eq!(words.join(" "), "fn a ( ) { } fn d ( ) { }");
 }
