@@ -13,7 +13,7 @@ use quorate::replicated::backup::{
 use quorate::replicated::{ARCHIVE, Cause, Config, Error, Halt, Member, Notice, Operation, Replica, Request};
 use quorate::testing::{Cluster, Node};
 
-use crate::bench::{Bench, ID, Item, List, item};
+use crate::bench::{Bench, ID, Item, List, filled, item, leader_with_every_part};
 
 type Disk = Image<Cell, Entry<Operation>>;
 
@@ -29,16 +29,6 @@ fn founder(cluster: u64, voters: &[NodeId]) -> Member {
 
 fn new_cluster() -> NewCluster {
     NewCluster::new(founder(2, &[ME]), &Disk::default(), StoreId(99), NOW, usize::MAX).unwrap()
-}
-
-/// A cluster that has applied `items`, with snapshots after this many bytes.
-fn filled(items: &[Item], compact_after_bytes: u64) -> Bench {
-    let mut bench = Bench::new(|config| config.compact_after_bytes = compact_after_bytes);
-    for item in items {
-        bench.write(bench.leader, item.clone()).unwrap();
-    }
-    bench.read(bench.follower).unwrap();
-    bench
 }
 
 fn read_page(cluster: &mut Cluster<Replica<List>>, node: NodeId, page: u64) -> Option<Vec<u8>> {
@@ -221,21 +211,6 @@ fn fail_each_read<T>(disk: &Disk, read: impl Fn(&Failing<'_>) -> Result<T, Backu
     successes
 }
 
-/// A leader with a snapshot that covers pages, and with a log after it. Its last two items are not committed.
-fn leader_with_every_part() -> (Bench, Vec<Item>) {
-    let text = |length| Item::Text("x".repeat(length));
-    let mut items = vec![Item::Page(1, 3), text(1), Item::Page(2, 5), text(2000), Item::Page(3, 1), text(2)];
-    let mut bench = filled(&items, 2000);
-    for number in 0..2 {
-        let request = Request::Write { id: RequestId(100 + number), command: item(), number: None };
-        bench.cluster.request(bench.leader, request);
-        items.push(item());
-    }
-    let status = bench.cluster.machine(bench.leader).status();
-    assert!(Index(0) < status.snapshot && status.snapshot < status.applied.index, "{status:?}");
-    (bench, items)
-}
-
 #[test]
 fn a_read_error_of_a_survivor_loses_nothing() {
     let (bench, items) = leader_with_every_part();
@@ -245,38 +220,6 @@ fn a_read_error_of_a_survivor_loses_nothing() {
     for recovered in successes {
         assert_eq!(recovered.0.last, bench.cluster.machine(bench.leader).raft().last());
         assert_founds(recovered, &items);
-    }
-}
-
-/// A survivor of a group of shards is loaded in this way, and sent to the node that recovers the group.
-#[cfg(feature = "sharding")]
-#[test]
-fn a_lent_survivor_has_its_whole_log_and_its_position() {
-    use quorate_core::internal::sharding::{Loaded, Loader};
-
-    // These need two blocks of a backup.
-    let large = Vec::from(["a", "b"].map(|letter| Item::Text(letter.repeat(600_000))));
-    for (bench, mut items) in [leader_with_every_part(), (filled(&large, u64::MAX), large)] {
-        let leader = bench.cluster.machine(bench.leader);
-        let config = leader.config();
-        let loaded = Loaded::new(List::default(), config, bench.cluster.disk(bench.leader)).unwrap();
-        assert_eq!(loaded.last(), leader.raft().last());
-        let mut file = Vec::new();
-        let sent = loaded.back_up::<BackupFault>(|bytes| {
-            file.extend(bytes);
-            Ok(())
-        });
-        assert_eq!(sent, Ok(()));
-
-        let receive = |bytes: &[u8]| {
-            let mut loader = Loader::new(List::default(), config);
-            bytes.chunks(50_000).try_for_each(|piece| loader.feed(piece))?;
-            assert_eq!(loader.last(), Some(leader.raft().last()));
-            loader.finish().map(|list| list.items)
-        };
-        items.retain(|item| !matches!(item, Item::Page(..)));
-        assert!(receive(&file) == Ok(items));
-        assert_eq!(receive(&file[..file.len() - 1]).err(), Some(BackupFault::Truncated));
     }
 }
 

@@ -219,3 +219,28 @@ impl<S: StateMachine<Command: Clone + Debug, Response: Debug, Query = (), Answer
     for S
 {
 }
+
+/// A cluster that has applied `items`, with snapshots after this many bytes.
+pub fn filled(items: &[Item], compact_after_bytes: u64) -> Bench {
+    let mut bench = Bench::new(|config| config.compact_after_bytes = compact_after_bytes);
+    for item in items {
+        bench.write(bench.leader, item.clone()).unwrap();
+    }
+    bench.read(bench.follower).unwrap();
+    bench
+}
+
+/// A leader with a snapshot that covers pages, and with a log after it. Its last two items are not committed.
+pub fn leader_with_every_part() -> (Bench, Vec<Item>) {
+    let text = |length| Item::Text("x".repeat(length));
+    let mut items = vec![Item::Page(1, 3), text(1), Item::Page(2, 5), text(2000), Item::Page(3, 1), text(2)];
+    let mut bench = filled(&items, 2000);
+    for number in 0..2 {
+        let request = Request::Write { id: RequestId(100 + number), command: item(), number: None };
+        bench.cluster.request(bench.leader, request);
+        items.push(item());
+    }
+    let status = bench.cluster.machine(bench.leader).status();
+    assert!(Index(0) < status.snapshot && status.snapshot < status.applied.index, "{status:?}");
+    (bench, items)
+}
