@@ -219,8 +219,8 @@
     )),
     allow(rustdoc::broken_intra_doc_links, reason = "the documentation links to all families and adapters")
 )]
-// Labels each item with the features that it needs.
-#![cfg_attr(docsrs, feature(doc_cfg))]
+// Labels each item with the features that it needs, except those that only the core has.
+#![cfg_attr(docsrs, feature(doc_cfg), doc(auto_cfg(hide(feature, values("encoding", "siblings")))))]
 #![forbid(unsafe_code)]
 #![warn(clippy::disallowed_methods, clippy::disallowed_types)]
 

@@ -2,7 +2,7 @@
 
 use quorate_check::check::Level;
 
-const SOURCE: &str = include_str!("../src/first.rs");
+const SOURCE: &str = concat!(include_str!("../first/left/lib.rs"), include_str!("../first/right/lib.rs"));
 
 /// The protocol and the name of each world that plain `cargo verify` explores.
 fn quick_worlds() -> Vec<(&'static str, &'static str)> {
@@ -27,5 +27,5 @@ fn the_first_worlds_are_quick_worlds_of_five_protocols() {
         }
     }
     protocols.dedup();
-    assert_eq!(protocols, ["raft", "commit", "saga", "crdt", "breaker"]);
+    assert_eq!(protocols, ["raft", "commit", "breaker", "saga", "crdt"]);
 }

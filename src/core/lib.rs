@@ -15,8 +15,12 @@
     )),
     allow(rustdoc::broken_intra_doc_links, reason = "the documentation links to all families of protocols")
 )]
-// Labels each item with the features that it needs.
-#![cfg_attr(docsrs, feature(doc_cfg))]
+#![cfg_attr(
+    all(not(feature = "siblings"), any(feature = "commit", feature = "resilience", feature = "saga")),
+    allow(dead_code, unused_imports, reason = "the siblings use the rest")
+)]
+// Labels each item with the features that it needs. Users get `siblings` with each family.
+#![cfg_attr(docsrs, feature(doc_cfg), doc(auto_cfg(hide(feature, values("siblings")))))]
 #![forbid(unsafe_code)]
 #![warn(clippy::disallowed_methods, clippy::disallowed_types)]
 

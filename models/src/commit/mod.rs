@@ -27,6 +27,7 @@ pub mod fuzz;
 pub(crate) mod generated;
 mod history;
 pub mod liveness;
+#[cfg(feature = "commit")]
 pub(crate) mod new_disk;
 mod observe;
 pub mod properties;
@@ -35,6 +36,7 @@ mod refinement;
 mod render;
 #[cfg(feature = "commit")]
 mod resources;
+#[cfg(feature = "commit")]
 mod simulation;
 mod spec;
 pub mod turns;

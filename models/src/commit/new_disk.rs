@@ -29,12 +29,7 @@ use quorate_check::spec::{
 };
 use quorate_check::world::{FoundState, Limits, Mistake, World};
 
-#[cfg(feature = "commit")]
-pub(crate) use protocols::PaxosCommit;
-#[cfg(feature = "commit")]
-pub(crate) use protocols::Tcc;
-#[allow(unused_imports, reason = "`first.rs` needs this, and has no feature `commit`")]
-pub(crate) use protocols::TwoPhase;
+pub(crate) use protocols::{PaxosCommit, Tcc, TwoPhase};
 
 pub(crate) const VARIES: &str = "a coordinator that starts on an empty disk under its old id";
 const COORDINATOR: NodeId = NodeId(0);

@@ -9,6 +9,7 @@ use quorate::commit::Vote;
 use quorate::id::NodeId;
 
 use super::{CommitSpec, Expect, PlannedTransaction};
+#[cfg(feature = "commit")]
 use crate::commit::new_disk;
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::world::Limits;

@@ -9,7 +9,7 @@ use quorate_check::crdt::{self, Bounds, Origin, Replicated};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::records::transcode;
+use super::releases::transcode;
 use super::types::replica_of;
 
 /// A test of a type that is built from quorate's CRDTs, such as a [record](quorate::crdt::Document).

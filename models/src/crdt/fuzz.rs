@@ -12,7 +12,8 @@ use quorate::id::NodeId;
 use quorate::internal::hidden::sync::Message;
 
 use super::lists::Lists;
-use super::records::{self, Newer, Older};
+use super::records::{Newer, Older};
+use super::releases::{encoded, transcode};
 use super::{CrdtSpec, Op, Store, types, variants};
 use crate::crdt::indexed::IndexOp;
 use quorate_check::fuzz::{
@@ -75,20 +76,20 @@ pub fn documents(bytes: &[u8]) -> Outcome {
             decode_mutated_with(rest, board::packed)?.map(|delta| delta.unpacked() == delta)
         }
         1 if *which >= 128 => decode_mutated::<Crdt<variants::Newer>>(rest)?.map(|state| {
-            let older: Option<Crdt<variants::Older>> = records::transcode(&state);
-            older.and_then(|older| records::transcode(&older)) == Some(state)
+            let older: Option<Crdt<variants::Older>> = transcode(&state);
+            older.and_then(|older| transcode(&older)) == Some(state)
         }),
         0 => decode_mutated::<Crdt<Lists>>(rest)?.map(accepts_insertions),
         1 => decode_mutated::<Crdt<Newer>>(rest)?.map(|state| {
-            let older: Option<Crdt<Older>> = records::transcode(&state);
-            older.and_then(|older| records::transcode(&older)) == Some(state)
+            let older: Option<Crdt<Older>> = transcode(&state);
+            older.and_then(|older| transcode(&older)) == Some(state)
         }),
         3 => seal_round_trip::<Delta<Newer>>(rest)?.map(|_| true),
         _ => decode_mutated::<Delta<Newer>>(rest)?.map(|delta| {
             let (mut newer, mut older) = (Crdt::<Newer>::default(), Crdt::<Older>::default());
             newer.join(&delta);
-            older.join(&records::transcode(&delta).unwrap_or_default());
-            records::encoded(&newer) == records::encoded(&older)
+            older.join(&transcode(&delta).unwrap_or_default());
+            encoded(&newer) == encoded(&older)
         }),
     };
     match holds {

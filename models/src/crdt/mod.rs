@@ -21,28 +21,40 @@
 // | `fuzz.rs` | fuzzing of histories, of a group of replicas, and of decoders |
 // | `simulation.rs` | deterministic simulation of long runs by a seed |
 
+#[cfg(feature = "crdt")]
 mod check;
+#[cfg(feature = "crdt")]
 mod compactions;
 #[cfg(feature = "crdt")]
 pub mod fuzz;
 #[cfg(feature = "generated")]
 pub(crate) mod generated;
+#[cfg(feature = "crdt")]
 pub(crate) mod indexed;
+#[cfg(feature = "crdt")]
 mod lists;
 pub mod properties;
+#[cfg(feature = "crdt")]
 mod record_map;
+#[cfg(feature = "crdt")]
 mod records;
 mod releases;
+#[cfg(feature = "crdt")]
 pub(crate) mod removable;
+#[cfg(feature = "crdt")]
 mod simulation;
 mod spec;
 mod store;
+#[cfg(feature = "crdt")]
 pub mod types;
+#[cfg(feature = "crdt")]
 mod variants;
 pub(crate) mod worlds;
 
+#[cfg(feature = "crdt")]
 pub use check::CrdtCheck;
 pub use properties::History;
 pub use spec::CrdtSpec;
 pub use store::{Op, Store};
+#[cfg(feature = "crdt")]
 pub use worlds::protocol;

@@ -12,7 +12,7 @@ use quorate::id::{NodeId, Permutation, Permute};
 use quorate::internal::hidden::sync::{Generation, Message};
 use quorate::ledger::Output;
 
-use super::releases::in_older_form;
+use super::releases::{in_older_form, transcode};
 use super::spec::{CrdtSpec, Replica, last_epoch};
 use super::{Op, Store};
 use quorate_check::liveness::{Fairness, LeadsTo};
@@ -121,7 +121,7 @@ impl History {
         if state.seen().last(actor) < seq {
             let previous = CausalContext::from_iter([quorate::clock::Dot { actor, seq }]);
             let empty = (Store::default(), previous, CausalContext::default());
-            state.join(&super::records::transcode(&empty).ok_or(DOTS_UNIQUE)?);
+            state.join(&transcode(&empty).ok_or(DOTS_UNIQUE)?);
         }
         let mut replica = quorate::crdt::Replica::resumed(actor, seq);
         let change = state.apply(&mut replica, op).map_err(|_| DOTS_UNIQUE)?;

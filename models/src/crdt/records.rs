@@ -6,16 +6,16 @@ use quorate::crdt::{
     AddWinsSet, Crdt, Delta, Document, DotStore, EnableWinsFlag, Fields, GCounter, LwwMap, MapOp, OrMap,
     SetOp,
 };
-use quorate::wire;
 use quorate_check::crdt::{Origin, Replicated, Visible};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::releases::{encoded, transcode};
 use super::types::replica_of;
 use crate::crdt::indexed::{IndexOp, IndexedList};
 
 #[derive(Clone, Debug, Default, PartialEq, Fields)]
-#[cfg_attr(feature = "crdt", fields(op_derive(arbitrary::Arbitrary)))]
+#[fields(op_derive(arbitrary::Arbitrary))]
 pub(super) struct Card {
     open: EnableWinsFlag,
     done: EnableWinsFlag,
@@ -31,17 +31,6 @@ pub(super) struct OlderCard {
 
 pub(super) type Newer = OrMap<u8, Document<Card>>;
 pub(super) type Older = OrMap<u8, Document<OlderCard>>;
-
-pub(super) fn encoded(value: &impl Serialize) -> Option<Vec<u8>> {
-    let mut bytes = Vec::new();
-    wire::encode(value, usize::MAX, &mut bytes).ok().map(|()| bytes)
-}
-
-/// Encodes `value` and decodes the bytes as `T`, as a replica of another release would. Returns `None` unless
-/// the result encodes to the same bytes again.
-pub(super) fn transcode<T: Serialize + DeserializeOwned>(value: &impl Serialize) -> Option<T> {
-    wire::decode(&encoded(value)?).ok()
-}
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Edit {

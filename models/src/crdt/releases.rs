@@ -7,10 +7,12 @@ use quorate::id::{NodeId, Permute};
 use quorate::internal::hidden::sync::{Message, Timer};
 use quorate::machine::{Capabilities, Codec, Context, Effect, EffectOf, InputOf, Machine, Origin};
 use quorate::time::Time;
+use quorate::wire;
 use quorate_check::liveness::{Fairness, LeadsTo};
 use quorate_check::node::ImageOf;
 use quorate_check::spec::{InitialState, Property, Spec, Waiver};
 use quorate_check::world::{Action, ActionOf, World};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::properties::{CONVERGES, DIGESTS_DECIDE};
@@ -25,6 +27,17 @@ pub(super) fn in_older_form<S: DotStore>(message: Message<S>) -> Option<Message<
         .into_iter()
         .fold(Capabilities::NONE, Capabilities::union);
     AntiEntropy::for_peer(message, older)
+}
+
+pub(super) fn encoded(value: &impl Serialize) -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
+    wire::encode(value, usize::MAX, &mut bytes).ok().map(|()| bytes)
+}
+
+/// Encodes `value` and decodes the bytes as `T`, as a replica of another release would. Returns `None` unless
+/// the result encodes to the same bytes again.
+pub(super) fn transcode<T: Serialize + DeserializeOwned>(value: &impl Serialize) -> Option<T> {
+    wire::decode(&encoded(value)?).ok()
 }
 
 /// Wraps a replica, and converts every message that is sent by or to the node `older` to the older release's

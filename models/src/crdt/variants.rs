@@ -7,7 +7,8 @@ use quorate::crdt::{AddWinsSet, Crdt, Delta, Document, Fields, MapOp, MvRegister
 use quorate_check::crdt::{Origin, Replicated, Visible};
 use serde::{Deserialize, Serialize};
 
-use super::records::{change, encoded};
+use super::records::change;
+use super::releases::encoded;
 use crate::crdt::indexed::{IndexOp, IndexedList};
 
 macro_rules! release {
@@ -18,7 +19,7 @@ macro_rules! release {
         }
 
         #[derive(Clone, Debug, Default, PartialEq, Fields)]
-        #[cfg_attr(feature = "crdt", fields(op_derive(Arbitrary)))]
+        #[fields(op_derive(Arbitrary))]
         pub(super) struct $record {
             state: MvRegister<$state>,
             visited: AddWinsSet<$state>,

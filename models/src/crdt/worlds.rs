@@ -3,16 +3,17 @@
 use quorate::id::NodeId;
 
 use super::releases::MixedSpec;
-use super::{CrdtSpec, Op, types};
+use super::{CrdtSpec, Op};
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::world::Limits;
 
 /// Anti-entropy between replicas of a CRDT, with all of its worlds.
+#[cfg(feature = "crdt")]
 #[must_use]
 #[cfg_attr(fuzzing, inline)]
 pub fn protocol() -> Protocol {
     let source = "Almeida et al., Delta state replicated data types, 2018";
-    types::add_to(Protocol::new("crdt", source))
+    super::types::add_to(Protocol::new("crdt", source))
         .world("two-replicas", "writes and removals with crashes", two_replicas)
         .world("all-faults", "one change; a crash, and messages lost, repeated and reordered", all_faults)
         .cross_checked("all-faults")

@@ -48,6 +48,7 @@
 pub mod answers;
 mod application;
 pub mod availability;
+#[cfg(feature = "raft")]
 mod check;
 mod coverage;
 pub mod fates;
@@ -82,6 +83,7 @@ mod walks;
 pub(crate) mod worlds;
 
 pub use application::{Application, NoApplication};
+#[cfg(feature = "raft")]
 pub use check::ConfigCheck;
 pub use history::{CommittedEntry, History, NodeSet};
 #[cfg(any(all(feature = "commit", feature = "raft"), feature = "replicated"))]

@@ -49,6 +49,7 @@ pub use crate::saga::plan::{Plan, PlanStep};
 pub use application::AllowedRequests;
 pub use history::{History, SagaHistory};
 pub use spec::{Expect, SagaSpec};
+#[cfg(feature = "saga")]
 pub use workflow::check::{PlanCheck, SagaView};
 #[cfg(feature = "saga")]
 pub use worlds::protocol;

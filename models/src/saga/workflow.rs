@@ -15,22 +15,28 @@
 // | `check.rs`, `plan_spec.rs`, `plan_history.rs` | a user's plan: the call in a test, its world, and its ghost state |
 // | `fuzz.rs` | fuzz targets: one engine with arbitrary inputs or disks, and a whole world |
 
+#[cfg(feature = "saga")]
 pub(super) mod check;
+#[cfg(feature = "saga")]
 mod children;
+#[cfg(feature = "saga")]
 mod functions;
 #[cfg(feature = "saga")]
 pub mod fuzz;
-// `first.rs` has no features, and does not compile this world.
 #[cfg(feature = "saga")]
 mod gateway;
 #[cfg(feature = "saga")]
 mod on_raft;
+#[cfg(feature = "saga")]
 mod plan_history;
+#[cfg(feature = "saga")]
 mod plan_spec;
 mod polling;
 mod properties;
+#[cfg(feature = "saga")]
 mod scheduling;
 pub(crate) mod worlds;
+#[cfg(feature = "saga")]
 mod wrong_clock;
 
 use std::borrow::Cow;

@@ -178,9 +178,11 @@ pub mod coordinator;
 mod ids;
 mod message;
 pub mod participant;
+#[cfg(feature = "siblings")]
 pub mod paxos;
 mod rejection;
 mod series;
+#[cfg(feature = "siblings")]
 pub mod tcc;
 
 use crate::Payload;

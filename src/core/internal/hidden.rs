@@ -6,7 +6,7 @@
 //!
 //! Each family lists its own in a module `hidden`, and imports them from there if it needs them.
 
-#[cfg(feature = "commit")]
+#[cfg(all(feature = "commit", feature = "siblings"))]
 pub mod acceptor {
     pub use crate::commit::paxos::acceptor::hidden::*;
 }
@@ -16,7 +16,7 @@ pub mod broker {
     pub use crate::events::broker::hidden::*;
 }
 
-#[cfg(feature = "saga")]
+#[cfg(all(feature = "saga", feature = "siblings"))]
 pub mod choreography {
     pub use crate::saga::choreography::hidden::*;
 }
@@ -36,7 +36,7 @@ pub mod keyspace {
     pub use crate::coordination::keyspace::hidden::*;
 }
 
-#[cfg(feature = "commit")]
+#[cfg(all(feature = "commit", feature = "siblings"))]
 pub mod leader {
     pub use crate::commit::paxos::leader::hidden::*;
 }
@@ -56,7 +56,7 @@ pub mod participant {
     pub use crate::commit::participant::hidden::*;
 }
 
-#[cfg(feature = "commit")]
+#[cfg(all(feature = "commit", feature = "siblings"))]
 pub mod paxos {
     pub use crate::commit::paxos::hidden::*;
 }
@@ -91,12 +91,12 @@ pub mod sync {
     pub use crate::crdt::sync::hidden::*;
 }
 
-#[cfg(feature = "commit")]
+#[cfg(all(feature = "commit", feature = "siblings"))]
 pub mod tcc {
     pub use crate::commit::tcc::hidden::*;
 }
 
-#[cfg(feature = "commit")]
+#[cfg(all(feature = "commit", feature = "siblings"))]
 pub mod tcc_service {
     pub use crate::commit::tcc::service::hidden::*;
 }

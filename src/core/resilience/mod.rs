@@ -27,16 +27,24 @@
 //!
 //! [`docs/guides/admission.md`]: ../../quorate/manual/admission/index.html
 
+#[cfg(feature = "siblings")]
 pub mod adaptive;
 mod backoff;
+#[cfg(feature = "siblings")]
 pub mod backpressure;
 pub mod breaker;
+#[cfg(feature = "siblings")]
 pub mod bulkhead;
+#[cfg(feature = "siblings")]
 mod deadline;
+#[cfg(feature = "siblings")]
 pub mod policy;
+#[cfg(feature = "siblings")]
 mod queue;
+#[cfg(feature = "siblings")]
 pub mod rate_limit;
 mod ratio;
+#[cfg(feature = "siblings")]
 pub mod retry;
 mod token;
 
@@ -45,6 +53,7 @@ use core::time::Duration;
 use crate::time::{Time, nanos};
 
 pub use backoff::{Backoff, JITTER_STEPS};
+#[cfg(feature = "siblings")]
 pub use deadline::Deadline;
 pub use ratio::{Ratio, RatioError};
 pub use token::{FinishError, Generation, Outcome, Token};

@@ -131,6 +131,7 @@
 
 mod api;
 mod attempts;
+#[cfg(feature = "siblings")]
 pub mod choreography;
 mod config;
 mod definition;

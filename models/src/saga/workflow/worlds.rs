@@ -9,8 +9,9 @@ use quorate::saga::workflow::{Command, PlanStep, Remedy, StepCondition, Work};
 use quorate::saga::{StepId, Version};
 use quorate::time::Delay;
 
-use super::functions::FunctionsSpec;
-use super::{BAD_VALUES, NAME, TICK, WorkflowSpec, children, scheduling, wrong_clock};
+use super::{BAD_VALUES, NAME, TICK, WorkflowSpec};
+#[cfg(feature = "saga")]
+use super::{children, functions::FunctionsSpec, scheduling, wrong_clock};
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::world::Limits;
 
@@ -146,6 +147,7 @@ pub(crate) fn results(level: Level) -> (WorkflowSpec, Limits) {
 
 /// Runs the engine with the real `CallTable`. The step has two attempts, so a retry can meet a function that
 /// has timed out but is still running.
+#[cfg(feature = "saga")]
 fn functions(level: Level) -> (FunctionsSpec, Limits) {
     let mut spec = with_failures(chain(&[UNDOABLE], &[Start("a", 0)]));
     spec.steps[0].policy.max_attempts = 2;
