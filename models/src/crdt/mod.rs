@@ -15,7 +15,7 @@
 // | `record_map.rs`, `variants.rs` | the same for a map of whole records, and for an enum in two releases |
 // | `compactions.rs` | the same for a list that is compacted while it changes |
 // | `check.rs` | the same for a user's type, in a test |
-// | `releases.rs` | a group with a member of 0.1.4 |
+// | `releases.rs` | a group with a member of 0.1.4; decoding a value as another release would |
 // | `indexed.rs`, `removable.rs` | a list that is edited by index, and a counter that maps remove, as in 0.1.4 |
 // | `worlds.rs` | the list of worlds and their bounds |
 // | `fuzz.rs` | fuzzing of histories, of a group of replicas, and of decoders |

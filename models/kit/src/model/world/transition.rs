@@ -213,8 +213,10 @@ pub(super) struct Phase<S: Spec> {
 }
 
 impl<S: Spec> Transition<S> {
-    /// The transition for `cause`, if it was used recently and is not refused. `None` too after a hash collision between
-    /// causes, so that `Rules::transition` reports it.
+    /// The cached transition for `cause`, if it was used recently and the action was possible.
+    ///
+    /// If the cached one belongs to another cause with the same hash, we also return `None`. The caller then
+    /// applies the action through `Rules::transition`, which reports the collision.
     pub(super) fn cached<'c>(
         transitions: &'c Transitions,
         before: &Frozen<S>,
@@ -313,8 +315,8 @@ impl<S: Spec> Rules<S> {
         passed
     }
 
-    /// The part of a transition that does not depend on the history. Unlike `transition`, this does not count as
-    /// taking the step.
+    /// The part of a transition that does not depend on the history. Unlike `transition`, this leaves the
+    /// coverage counters alone, so a caller can inspect a step that the search may never take.
     pub(super) fn cached_step(
         &self,
         id: NodeId,
